@@ -5,12 +5,13 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
-use http::HeaderValue;
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use axum::body::Body;
+use http::{HeaderValue, Response};
+use http_body::Body as _;
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use pop_dag::Cid;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
-use tokio_util::either::Either;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The stream of a client after an HTTP upgrade.
 pub type UpgradedStream = TokioIo<Upgraded>;
@@ -47,6 +48,11 @@ pub struct UpgradeOffer(pub HeaderValue);
 /// request.
 #[derive(Clone, Copy, Debug)]
 pub struct Relayed;
+
+/// Returns whether all of a [`Relayed`] body has arrived with its head. Only such a one knows its exact size.
+pub(crate) fn has_arrived(response: &Response<Body>) -> bool {
+    response.body().size_hint().exact().is_some() && response.extensions().get::<Relayed>().is_some()
+}
 
 /// An extension of a zone's response that needed the origin, and is meant for other clients too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,21 +91,23 @@ impl ClientConnection {
 pub struct LoginChallenge;
 
 /// An extension of a zone's response with status 101: the connection to the origin, which the server joins with the client's.
-#[derive(Clone, Debug)]
-pub enum OriginSocket {
-    /// The upgrade of the origin's response.
-    Upgrade(OnUpgrade),
-    /// A pipe to the member that reaches the origin, until it is taken.
-    Pipe(Arc<Mutex<Option<DuplexStream>>>),
-}
+#[derive(Clone)]
+pub struct OriginSocket(Arc<Mutex<Option<Box<dyn ByteStream>>>>);
+
+/// A connection, or a pipe to the member that has it.
+trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
 impl OriginSocket {
-    /// Returns the upgraded stream, unless it has failed or was taken. Cancel safe.
-    pub async fn open(self) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin + 'static> {
-        match self {
-            Self::Upgrade(upgrade) => Some(Either::Left(TokioIo::new(upgrade.await.ok()?))),
-            Self::Pipe(pipe) => pipe.lock().ok()?.take().map(Either::Right),
-        }
+    /// Wraps the stream that leads to the origin.
+    pub fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
+        Self(Arc::new(Mutex::new(Some(Box::new(stream)))))
+    }
+
+    /// Returns the stream, unless a clone has taken it.
+    pub fn take(self) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin + 'static> {
+        self.0.lock().ok()?.take()
     }
 }
 

@@ -53,9 +53,7 @@ mod whole_body;
 pub use crate::access::guard::{AccessGuard, LoginScheme, Realm};
 pub use crate::access::mirror_login::{REGISTRY_TOKEN_PATH, sent_secret};
 pub use crate::access::revocation::{AdmittedRequest, until_revoked};
-pub use crate::access::users::{
-    AccessSources, AccessUser, LOGIN_COOKIE, LOGIN_PATH, TOKEN_HEADER, UserDirectory,
-};
+pub use crate::access::users::{AccessSources, AccessUser, LOGIN_PATH, TOKEN_HEADER, UserDirectory};
 pub use crate::cache_status::{CacheStatus, Forward, ForwardReason, Sender};
 pub use crate::compression::Encoding;
 pub use crate::compression_memory::{COMPRESSION_MIB, CompressionMemory, CompressionPermit};
@@ -86,6 +84,7 @@ pub use crate::metrics::{FetchOutcome, GatewayMetrics};
 pub use crate::peer::Peer;
 pub use crate::per_thread::PerThread;
 pub use crate::proxy_faults::{ProxyFault, ProxyFaults};
+pub use crate::request::facts::{LOGIN_COOKIE, RareField, RequestFacts};
 pub use crate::request::host_command::HostCommand;
 pub use crate::request::range::RangeSpec;
 pub use crate::request::visitor::Visitor;

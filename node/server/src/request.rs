@@ -4,6 +4,7 @@
 //! from trusted proxies.
 
 pub mod client;
+pub(crate) mod facts;
 pub mod host;
 pub(crate) mod host_command;
 pub mod range;

@@ -89,7 +89,7 @@ impl Handler {
             match &kind {
                 PassKind::Upgrade(protocol)
                     if behaviour.passes_upgrades
-                        || (*protocol == WEB_SOCKET && self.zone.source.has_web_sockets()) =>
+                        || (*protocol == WEB_SOCKET && self.zone.source.is_http()) =>
                 {
                     ask_for_upgrade(&mut request.headers, protocol.clone());
                     let response = self.pass_if_admitted(&mut request, Body::empty()).await?;
@@ -254,7 +254,7 @@ impl Handler {
         }
         tokio::time::timeout(self.cache.limits.hang / 4, self.cache.records.caught_up()).await.err()?;
         let _budget = request.spend_budget().await.ok()?;
-        let reply = self.cache.upstream.read_own(request).await.ok()?;
+        let reply = self.cache.upstream.relay(request, Body::empty()).await.ok()?;
         (!reply.status.is_server_error()).then(|| reply.into_response())
     }
 
@@ -273,7 +273,7 @@ impl Handler {
                 Upgraded::No(reply) => *reply,
             }
         } else {
-            Reply::paid_with(budget, pin!(self.cache.upstream.pass(request, body))).await?
+            Reply::paid_with(budget, pin!(self.cache.upstream.relay(request, body))).await?
         };
         if !request.method.is_safe() && self.zone.source.as_mirror().is_none() && reply.status.as_u16() < 400
         {

@@ -1,5 +1,6 @@
 //! The HTTP client for origins. Except for a mirror, it sends URLs unchanged, follows no redirects and decompresses nothing.
 
+mod adapt;
 mod bucket;
 mod checks;
 pub(crate) mod connection;
@@ -7,22 +8,22 @@ mod connector;
 mod dialer;
 pub(crate) mod exchange;
 mod forward_auth;
-mod head_repair;
 mod http1;
 mod http2;
 pub(crate) mod pool;
 mod probe;
 mod proxy;
 mod replay;
-mod short_reads;
+mod request;
+mod request_body;
 mod tls;
 mod turns;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header};
+use http::{HeaderName, Request, Response, StatusCode, Uri, header};
 use parking_lot::{Mutex, RwLock};
 use pop_config::socket_path;
 use pop_rpc::OriginCause;
@@ -32,34 +33,34 @@ use rustls::ClientConfig;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
+use self::adapt::{adapt, clean};
 use self::bucket::Buckets;
 pub(crate) use self::checks::check_origins;
 use self::connection::is_local;
 use self::connector::Connector;
-use self::dialer::UnixSocket;
-use self::exchange::exchange;
-pub(crate) use self::exchange::{MAX_INTERIM_TIME, RequestBody};
+pub(crate) use self::exchange::MAX_INTERIM_TIME;
+use self::exchange::{NoResponse, Patience, exchange, exchange_at_url};
 pub(crate) use self::forward_auth::AuthVerdict;
+use self::http1::connection::{MAX_BUFFER, MIN_BUFFER};
 pub(crate) use self::http2::is_refusal;
 use self::pool::{ConnectionPool, LoginConnections, PoolKey};
 use self::probe::note_page;
 pub(crate) use self::probe::{needs_probe, probe_origins};
 pub(crate) use self::proxy::Proxies;
 pub(crate) use self::replay::ReplayBudget;
+use self::request::{LikeClient, OriginRequest};
+pub(crate) use self::request_body::RequestBody;
 use self::turns::{LoginOrigins, Turns};
 use crate::failure::Failure;
 use crate::key::{FastMap, short_hash};
 use crate::limits::fair_limiter::FairLimiter;
 use crate::mirror::origin::{self as mirror, body_hasher, follow, refusal, verify};
-use crate::request::{MEMBER_HEADER, MakeHead, ZoneRequest};
-use crate::rules::compression::COMPRESSED_HEADER;
-use crate::rules::fields::{self, FORWARDED_HOST};
-use crate::rules::location::{self, Visit};
-use crate::rules::range::content_length;
-use crate::rules::terms::TERMS_HEADER;
-use crate::rules::vary;
-use crate::zone::source::{Source, web_url};
-use crate::zone::state::{OriginError, ZoneState};
+use crate::request::ZoneRequest;
+use crate::request::head::Head;
+use crate::rules::fields::FORWARDED_HOST;
+use crate::zone::server::UnixSocket;
+use crate::zone::source::Source;
+use crate::zone::state::OriginError;
 use crate::zone::{ActiveZone, OriginHost, Role};
 
 /// How long the connections of a pool get new requests. A new pool looks up the addresses of the origins again.
@@ -100,7 +101,7 @@ impl OriginClient {
     pub(crate) fn new(requests: FairLimiter) -> Self {
         Self {
             tls: OnceCell::new(),
-            pools: Mutex::new(Pools::new(short_reads::MAX_BUFFER)),
+            pools: Mutex::new(Pools::new(MAX_BUFFER)),
             logins: Arc::new(LoginConnections::new(requests.clone())),
             login_origins: LoginOrigins::new(turns::MAX_LOGINS),
             requests,
@@ -119,8 +120,8 @@ impl OriginClient {
     pub(crate) async fn send(
         self: &Arc<Self>,
         request: &ZoneRequest,
-        head: MakeHead<'_>,
-        body: Option<Body>,
+        mut head: Head<'_>,
+        body: &RequestBody,
         silence: Duration,
     ) -> Result<Response<Body>, Failure> {
         let zone = &request.zone;
@@ -135,14 +136,10 @@ impl OriginClient {
             report(zone, OriginCause::SecretFile, error);
             Failure::Unreachable
         })?;
-        let head = || {
-            let mut head = head();
-            if !own_headers.is_empty() {
-                head.headers_mut().extend(own_headers.clone());
-            }
-            head
-        };
-        let (started, is_read) = (Instant::now().into_std(), body.is_none());
+        head.set_all(&*own_headers);
+        prepare_for_origins(zone, &mut head);
+        let started = Instant::now().into_std();
+        let is_read = !request.sends_body();
         if !zone.state.health.lock().admit(started) && !request.is_personal() {
             return Err(Failure::Silent);
         }
@@ -177,7 +174,7 @@ impl OriginClient {
 
     /// Sets the size of the read buffers in bytes. If that changes it, later requests get new connections.
     pub(crate) fn set_buffer_size(&self, wanted: usize) {
-        let size = short_reads::buffer_size(wanted);
+        let size = 1 << wanted.clamp(MIN_BUFFER, MAX_BUFFER).ilog2();
         let mut pools = self.pools.lock();
         if pools.buffer_size != size {
             *pools = Pools::new(size);
@@ -203,9 +200,9 @@ impl OriginClient {
         if pools.created.elapsed() >= POOL_AGE || pools.by_key.len() > MAX_POOLS {
             *pools = Pools::new(pools.buffer_size);
         }
-        let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
         let buffer_size = pools.buffer_size;
         let create = |key: &PoolKey| {
+            let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
             let tls = trusting.cloned().unwrap_or_else(|| tls::with_pins(key.pins.clone()));
             let connector = Connector {
                 shaper: self.shaper.read().clone(),
@@ -230,13 +227,12 @@ async fn try_origins(
     client: &ConnectionPool,
     origins: &Arc<OriginClient>,
     request: &ZoneRequest,
-    head: MakeHead<'_>,
-    body: Option<Body>,
+    head: &Head<'_>,
+    body: &RequestBody,
     silence: Duration,
 ) -> Result<Response<Body>, Failure> {
     let zone = &request.zone;
-    let is_read = body.is_none();
-    let body = RequestBody::for_zone(body.unwrap_or_default(), state_if_holder(zone));
+    let is_read = !request.sends_body();
     checks::wait_for_first_checks(zone).await;
     let mut turns = Turns::new(request, &origins.login_origins, is_read);
     let mut outcome = Err(Failure::Unreachable);
@@ -244,18 +240,18 @@ async fn try_origins(
     let mut faults = Vec::new();
     while let Some(turn) = turns.take() {
         let Some(origin) = zone.origins.get(turn.index) else { break };
-        let url = zone.url_at(origin, request.target.as_str())?;
-        let head = || for_origin(zone, head(), origin, url.clone());
-        let result = match &zone.source {
-            Source::Http => exchange(client, head, &body, is_read, silence).await,
-            Source::Bucket => {
-                let send =
-                    |head: Request<()>| exchange(client, move || head.clone(), &body, is_read, silence);
-                Box::pin(origins.buckets.read(request, origin, &head(), send)).await
-            }
-            Source::Mirror(mirror) => {
-                Box::pin(mirror::read(origins, request, mirror, origin, &head(), &body, silence)).await
-            }
+        let started = Instant::now();
+        let result = if zone.source.is_http() {
+            let (server, target) = zone.address_at(turn.index, request.target.as_str())?;
+            let login = request.login.as_ref();
+            let sent = OriginRequest { head, server, target: &target, login, is_for_client: true };
+            // Members may ask a holder about its interim responses.
+            let state = (zone.role == Role::Holder).then_some(&*zone.state);
+            exchange(client, sent, body, Patience { started, silence, may_repeat: is_read, zone: state })
+                .await
+        } else {
+            let head = at_url(zone, head, origin, zone.url_at(origin, request.target.as_str())?);
+            Box::pin(ask_service(client, origins, request, origin, &head, body, silence)).await
         };
         request.was_sent.fetch_or(!result.as_ref().is_err_and(|error| error.is_unsent), Ordering::Relaxed);
         if let Some(failure) = result.as_ref().err().and_then(|error| body.client_failure(&error.failure)) {
@@ -265,7 +261,7 @@ async fn try_origins(
         let status = result.as_ref().map_or(StatusCode::BAD_GATEWAY, Response::status);
         let is_limited = zone.source.is_limited_by(status);
         let has_failed = status.as_u16() >= 500 || is_limited;
-        zone.count_origin_request(request.target.path(), has_failed, body.active().elapsed());
+        zone.count_origin_request(request.target.path(), has_failed, body.active_since(started).elapsed());
         match result {
             Ok(response) if zone.is_checked() && matches!(status.as_u16(), 502..=504) => {
                 faults.push(format!("{origin}: it answers {status}"));
@@ -306,100 +302,72 @@ async fn try_origins(
     outcome
 }
 
-/// Returns the state of a zone if members may ask this node about its interim responses.
-fn state_if_holder(zone: &ActiveZone) -> Option<Arc<ZoneState>> {
-    (zone.role == Role::Holder).then(|| Arc::clone(&zone.state))
+/// Sends a request to a bucket or to the origin of a mirror, which can take several exchanges.
+async fn ask_service(
+    client: &ConnectionPool,
+    origins: &Arc<OriginClient>,
+    request: &ZoneRequest,
+    origin: &str,
+    head: &Request<()>,
+    body: &RequestBody,
+    silence: Duration,
+) -> Result<Response<Body>, NoResponse> {
+    if let Some(mirror) = request.zone.source.as_mirror() {
+        return Box::pin(mirror::read(origins, request, mirror, origin, head, body, silence)).await;
+    }
+    let may_repeat = !request.sends_body();
+    let send = |head| async move { exchange_at_url(client, &head, body, may_repeat, silence).await };
+    origins.buckets.read(request, origin, head, send).await
 }
 
-/// Addresses a request to a URL at an origin, with the `Host` that the zone chooses.
-fn for_origin(zone: &ActiveZone, mut head: Request<()>, origin: &str, url: Uri) -> Request<()> {
+/// Returns a request of the node itself for a URL at an origin.
+fn for_origin(zone: &ActiveZone, request: &Request<()>, origin: &str, url: Uri) -> Request<()> {
+    let mut head = Head::of(request);
+    prepare_for_origins(zone, &mut head);
+    at_url(zone, &head, origin, url)
+}
+
+/// Returns a copy of a prepared head for a URL at an origin.
+fn at_url(zone: &ActiveZone, head: &Head<'_>, origin: &str, url: Uri) -> Request<()> {
+    let mut request = head.to_request(url);
     if let Some(path) = socket_path(origin) {
-        head.extensions_mut().insert(UnixSocket(path.into()));
+        request.extensions_mut().insert(UnixSocket(path.into()));
     }
-    if zone.behaviour.is_proxy {
-        head.extensions_mut().insert(head_repair::AllowsRepair);
+    if zone.source.is_http() {
+        request.extensions_mut().insert(LikeClient);
     }
-    if let Some(name) = &zone.client_address_header {
-        set_client_address(head.headers_mut(), name);
-    }
+    request
+}
+
+/// Gives a request the `Host` and the header for the client's address that the zone chooses.
+fn prepare_for_origins(zone: &ActiveZone, head: &mut Head<'_>) {
+    set_client_address(zone, head);
     if matches!(zone.source, Source::Bucket) {
         // SeaweedFS would take the signature for one of this host.
-        head.headers_mut().remove(FORWARDED_HOST);
+        head.set(FORWARDED_HOST, None);
     }
     let host = match &zone.host {
         OriginHost::Own => None,
-        OriginHost::Visitor => head.headers().get(FORWARDED_HOST).cloned(),
+        OriginHost::Visitor => head.get(&FORWARDED_HOST).cloned(),
         OriginHost::Fixed(name) => name.parse().ok(),
     };
-    if let Some(host) = host {
-        head.headers_mut().insert(header::HOST, host);
+    if host.is_some() {
+        head.set(header::HOST, host);
     }
-    *head.uri_mut() = url;
-    head
 }
 
-/// Copies `X-Forwarded-For` to another header. CGI and WSGI read `_` in a name as `-`, so such spellings are removed too.
-fn set_client_address(headers: &mut HeaderMap, name: &HeaderName) {
-    let address = headers.get("x-forwarded-for").cloned();
+/// Copies `X-Forwarded-For` to the header that a zone names. CGI and WSGI read `_` in a name as `-`, so such spellings are
+/// removed too.
+fn set_client_address(zone: &ActiveZone, head: &mut Head<'_>) {
+    let Some(name) = &zone.client_address_header else { return };
+    let address = head.get(&HeaderName::from_static("x-forwarded-for")).cloned();
     let plain = |byte: u8| if byte == b'_' { b'-' } else { byte };
     let is_spelling =
         |other: &&HeaderName| other.as_str().bytes().map(plain).eq(name.as_str().bytes().map(plain));
-    for spelling in Vec::from_iter(headers.keys().filter(is_spelling).cloned()) {
-        headers.remove(spelling);
+    for spelling in Vec::from_iter(head.lines().map(|(name, _)| name).filter(is_spelling).cloned()) {
+        head.set(spelling, None);
     }
-    headers.extend(address.map(|address| (name.clone(), address)));
-}
-
-/// Turns the response of an origin into one of the zone.
-fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Response<Body> {
-    let (mut head, body) = response.into_parts();
-    head.headers = clean(head.status, head.headers);
-    let host = match &request.zone.host {
-        OriginHost::Fixed(name) => Some(name.as_str()),
-        OriginHost::Own | OriginHost::Visitor => None,
-    };
-    let (method, target) = (&request.method, request.target.as_str());
-    let visit = Visit {
-        zone: &request.zone.config,
-        name: request.host(),
-        origin: web_url(origin),
-        host,
-        method,
-        target,
-        is_https: request.is_https,
-        is_app: request.zone.policy.app,
-    };
-    location::rewrite(visit, head.status, &mut head.headers);
-    if request.uses_cache() {
-        // Variants are selected before that header is set, so only its source tells two visitors apart.
-        if vary::names(&head.headers).any(|name| request.zone.client_address_header.as_ref() == Some(&name)) {
-            head.headers.append(header::VARY, HeaderValue::from_static("X-Forwarded-For"));
-        }
-        request.rule.on_response(head.status, &mut head.headers, &request.headers);
-    }
-    Response::from_parts(head, body)
-}
-
-/// Returns the headers of a response without those for one hop, and with a date.
-fn clean(status: StatusCode, mut headers: HeaderMap) -> HeaderMap {
-    let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
-    let kept = [header::TRAILER, header::UPGRADE];
-    let kept = if status == StatusCode::SWITCHING_PROTOCOLS { &kept[..] } else { &kept[..1] };
-    fields::remove_hop_by_hop_except(&mut headers, kept, |name| {
-        name == MEMBER_HEADER
-            || name == "pop-pass"
-            || name == TERMS_HEADER
-            || name == COMPRESSED_HEADER
-            || (is_chunked && name == "content-length")
-    });
-    // HTTP/2 allows only one value. hyper has checked that all are equal.
-    if fields::items(&headers, header::CONTENT_LENGTH).nth(1).is_some()
-        && let Some(length) = content_length(&headers)
-    {
-        headers.insert(header::CONTENT_LENGTH, fields::from_number(length));
-    }
-    headers.entry(header::DATE).or_insert_with(|| fields::value(httpdate::fmt_http_date(SystemTime::now())));
-    headers
+    head.set(name.clone(), address);
 }
 
 /// Keeps a reason why the zone gets no response, whatever the URL.
@@ -427,30 +395,6 @@ fn keep_error(zone: &ActiveZone, cause: OriginCause, message: String, is_confirm
 mod tests {
     use super::connection::Reach;
     use super::*;
-
-    #[test]
-    fn a_response_keeps_trailer_and_with_101_upgrade() {
-        let lines = [("connection", "upgrade"), ("upgrade", "tcp"), ("trailer", "a"), ("trailer", "b")];
-        let headers: HeaderMap = lines
-            .into_iter()
-            .map(|(name, value)| (HeaderName::from_static(name), fields::value(value.to_owned())))
-            .collect();
-        for (status, has_upgrade) in [(StatusCode::OK, false), (StatusCode::SWITCHING_PROTOCOLS, true)] {
-            let cleaned = clean(status, headers.clone());
-            assert_eq!(fields::joined(&cleaned, header::TRAILER, b","), b"a,b");
-            assert_eq!(cleaned.contains_key(header::UPGRADE), has_upgrade);
-            assert!(!cleaned.contains_key(header::CONNECTION));
-        }
-    }
-
-    #[test]
-    fn a_repeated_length_is_sent_once() {
-        for lines in [&["5", "5"][..], &["5, 5"], &["5"]] {
-            let lines = lines.iter().map(|line| (header::CONTENT_LENGTH, HeaderValue::from_static(line)));
-            let cleaned = clean(StatusCode::OK, lines.collect());
-            assert_eq!(fields::joined(&cleaned, header::CONTENT_LENGTH, b","), b"5");
-        }
-    }
 
     #[tokio::test]
     async fn a_pool_of_connections_is_replaced_at_its_maximum_age() {

@@ -2,6 +2,7 @@
 
 mod as_sent;
 mod forwarded;
+pub(crate) mod head;
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,12 +12,14 @@ use http::request::Parts;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
 use pop_server::{
-    AccessUser, FileSource, HandlerContext, PrivateName, UpgradeOffer, Visitor, WebSocketRequest,
+    AccessUser, FileSource, HandlerContext, PrivateName, RareField, RequestFacts, UpgradeOffer, Visitor,
+    WebSocketRequest,
 };
 
 use self::as_sent::AsSent;
 pub(crate) use self::forwarded::{ForwardedHost, is_replaced, reduced_encodings};
-use self::forwarded::{describe_visitor, is_replaced_in_any_spelling, reduce_encodings};
+use self::forwarded::{describe_visitor, is_replaced_in_any_spelling, reduce_encodings, with_hyphens};
+use self::head::Head;
 use crate::access::challenge::CHALLENGE_COOKIE;
 use crate::access::login::Login;
 use crate::access::{REMOTE_USER, identify_client, login};
@@ -50,9 +53,6 @@ pub(crate) const CONDITIONS: [HeaderName; 4] =
 /// The number of caches that a request may have passed.
 const MAX_HOPS: usize = 16;
 
-/// Makes the head for an origin or a member. Each attempt gets its own, which is the only copy of the headers.
-pub(crate) type MakeHead<'a> = &'a (dyn Fn() -> Request<()> + Sync);
-
 /// A request of a client or a member.
 pub(crate) struct ZoneRequest {
     pub(crate) zone: Arc<ActiveZone>,
@@ -76,6 +76,8 @@ pub(crate) struct ZoneRequest {
     /// The range and the conditions of the client.
     pub(crate) conditions: HeaderMap,
     pub(crate) as_sent: AsSent,
+    /// The rare fields among its headers and conditions.
+    pub(crate) facts: RequestFacts,
     pub(crate) traits: RequestTraits,
     /// The gateway's access to stored files; `None` for the request of a member.
     pub(crate) files: Option<Arc<dyn FileSource>>,
@@ -112,9 +114,10 @@ impl ZoneRequest {
         let is_read = matches!(head.method, Method::GET | Method::HEAD);
         let has_body =
             has_body && head.headers.get(header::CONTENT_LENGTH).is_none_or(|length| length != "0");
+        let facts = visitor.facts;
         let upgrade = upgrade_of(&zone, &head, has_body);
         let is_read_with_body = is_read && has_body && zone.behaviour.is_proxy && upgrade.is_none();
-        let as_sent = as_sent(&zone, &head.headers);
+        let as_sent = as_sent(&zone, &head.headers, facts);
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
         let budget =
             take_budget(&zone, &mut head, &visitor).filter(|_| !rule.config.unprotected && upgrade.is_none());
@@ -129,7 +132,8 @@ impl ZoneRequest {
             reduce_encodings(&zone, headers, head.uri.query());
         }
         // HTTP/2 has a line for each cookie.
-        if headers.get_all(header::COOKIE).iter().nth(1).is_some()
+        if facts.may_have(RareField::FurtherCookie)
+            && headers.get_all(header::COOKIE).iter().nth(1).is_some()
             && let Ok(cookies) = HeaderValue::try_from(fields::joined(headers, header::COOKIE, b"; "))
         {
             headers.insert(header::COOKIE, cookies);
@@ -145,8 +149,7 @@ impl ZoneRequest {
             || zone.is_contested
             || is_read_with_body
             || login.is_some()
-            || login::has_credential(headers)
-            || needs_origin(&zone, headers)
+            || needs_origin(&zone, headers, facts)
             || rule.bypasses(head.uri.path(), headers);
         if let Some(protocol) = upgrade {
             ask_for_upgrade(headers, protocol);
@@ -163,7 +166,7 @@ impl ZoneRequest {
                 head.uri = target.parse().map_err(|_| Failure::Path)?;
             }
         }
-        let request = Self::new(zone, rule, head, node)?;
+        let request = Self::new(zone, rule, head, facts, node)?;
         let client = Some(visitor.client);
         Ok(Self {
             files: Some(files),
@@ -183,13 +186,14 @@ impl ZoneRequest {
         mut head: Parts,
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
-        let as_sent = as_sent(&zone, &head.headers);
+        let facts = RequestFacts::of(&head.headers);
+        let as_sent = as_sent(&zone, &head.headers, facts);
         // The member may be stolen, and the origin may serve other hosts too.
         if zone.source.as_mirror().is_some() {
             check_method(&zone, &head.method)?;
         } else if zone.is_for_cluster() {
             check_method(&zone, &head.method)?;
-            let is_unwanted = |name: &str| match name.replace('_', "-").as_str() {
+            let is_unwanted = |name: &str| match &*with_hyphens(name) {
                 "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-proto" => name.contains('_'),
                 plain if plain != CDN_LOOP && zone.source.drops_header(name) => true,
                 "content-length" => matches!(head.method, Method::GET | Method::HEAD),
@@ -216,7 +220,7 @@ impl ZoneRequest {
             || rule.bypasses(head.uri.path(), &head.headers)
             || zone.needs_forward_auth(head.uri.path());
         let client = head.headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok()?.parse().ok());
-        Ok(Self { client, is_bypass, login, as_sent, ..Self::new(zone, rule, head, node)? })
+        Ok(Self { client, is_bypass, login, as_sent, ..Self::new(zone, rule, head, facts, node)? })
     }
 
     /// Creates a request whose headers are prepared.
@@ -224,16 +228,17 @@ impl ZoneRequest {
         zone: Arc<ActiveZone>,
         rule: Arc<PathRule>,
         head: Parts,
+        facts: RequestFacts,
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
         let Parts { method, uri, mut headers, extensions, .. } = head;
-        if is_loop(&headers, node) {
+        if facts.may_have(RareField::Loop) && is_loop(&headers, node) {
             return Err(Failure::Loop);
         }
         headers.append(CDN_LOOP, node.clone());
         let mut conditions = HeaderMap::new();
         for name in CONDITIONS {
-            if headers.contains_key(&name) {
+            if facts.may_have(RareField::Condition) && headers.contains_key(&name) {
                 conditions.extend(headers.get_all(&name).iter().map(|line| (name.clone(), line.clone())));
                 headers.remove(name);
             }
@@ -244,7 +249,8 @@ impl ZoneRequest {
             key: zone.key_with(&rule, &alias, target.as_str()),
             alias,
             is_https: headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"),
-            traits: RequestTraits::of(&headers),
+            facts,
+            traits: RequestTraits::of(&headers, facts),
             budget: None,
             files: None,
             is_internal: false,
@@ -276,7 +282,7 @@ impl ZoneRequest {
         for name in credentials::uncovered(&self.headers, vary).chain(&preconditions) {
             headers.remove(name);
         }
-        let mut traits = RequestTraits::of(&headers);
+        let mut traits = RequestTraits::of(&headers, self.facts);
         traits.is_stale_with_s_maxage = self.traits.is_stale_with_s_maxage;
         Self {
             zone: Arc::clone(&self.zone),
@@ -320,7 +326,10 @@ impl ZoneRequest {
 
     /// Returns whether the client has signed its headers, as S3 clients do. The origin would refuse any change of them.
     pub(crate) fn is_signed(&self) -> bool {
-        self.zone.behaviour.is_proxy && signature::is_signed(&self.headers, self.target.query())
+        let query = self.target.query();
+        self.zone.behaviour.is_proxy
+            && (query.is_some() || self.facts.may_have(RareField::Authorization))
+            && signature::is_signed(&self.headers, query)
     }
 
     /// Returns whether the request goes past the cache or has a credential, so that it does not depend on the fate of others.
@@ -348,34 +357,30 @@ impl ZoneRequest {
         self.is_read_with_body || !matches!(self.method, Method::GET | Method::HEAD)
     }
 
-    /// Returns a request for the origin or a member with further headers.
-    pub(crate) fn head(&self, method: Method, extra: &HeaderMap) -> Request<()> {
-        let mut head = Request::new(());
-        *head.method_mut() = method;
-        *head.uri_mut() = self.target.clone().into();
-        *head.headers_mut() = self.headers.clone();
-        if !extra.is_empty() {
-            head.headers_mut().extend(extra.clone());
-        }
-        if let Some(login) = &self.login {
-            head.extensions_mut().insert(login.clone());
-        }
-        if self.has_private_name {
-            head.extensions_mut().insert(PrivateName { has_users: false });
-        }
+    /// Returns the head for the origin or a member, with further headers.
+    pub(crate) fn head(&self, method: Method, extra: &HeaderMap) -> Head<'_> {
+        let mut head = Head::new(method, &self.headers);
+        head.set_all(extra);
         head
     }
 
-    /// Returns the request as the client has sent it.
-    pub(crate) fn own_head(&self) -> Request<()> {
+    /// Returns the head as the client has sent it.
+    pub(crate) fn own_head(&self) -> Head<'_> {
         let mut head = self.head(self.method.clone(), &self.conditions);
-        let headers = head.headers_mut();
-        self.as_sent.restore(headers);
-        // Otherwise, hyper takes a read for one without a body.
-        if self.is_read_with_body && !headers.contains_key(header::CONTENT_LENGTH) {
-            headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-        }
+        self.as_sent.restore(&mut head);
         head
+    }
+
+    /// Returns the copy of one of its heads that a member gets.
+    pub(crate) fn for_member(&self, head: &Head<'_>) -> Request<()> {
+        let mut request = head.to_request(self.target.clone().into());
+        if let Some(login) = &self.login {
+            request.extensions_mut().insert(login.clone());
+        }
+        if self.has_private_name {
+            request.extensions_mut().insert(PrivateName { has_users: false });
+        }
+        request
     }
 
     /// Returns whether the body of a response with this selector may be offered to other nodes.
@@ -436,16 +441,17 @@ pub(crate) fn ask_for_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(header::UPGRADE, protocol);
 }
 
-/// Returns whether an option of the zone sends a request with these headers past the cache.
-fn needs_origin(zone: &ActiveZone, headers: &HeaderMap) -> bool {
-    (zone.behaviour.passes_s3_clients && signature::has_s3_authorization(headers))
+/// Returns whether a credential, or an option of the zone, sends a request with these headers past the cache.
+fn needs_origin(zone: &ActiveZone, headers: &HeaderMap, facts: RequestFacts) -> bool {
+    let is_s3_client = || zone.behaviour.passes_s3_clients && signature::has_s3_authorization(headers);
+    (facts.may_have(RareField::Authorization) && (login::has_credential(headers) || is_s3_client()))
         || (zone.policy.forward_multi_range && has_several_ranges(headers))
 }
 
 /// Returns the protocol of an upgrade that the client asks for, if the zone passes it on.
 fn upgrade_of(zone: &ActiveZone, head: &Parts, has_body: bool) -> Option<HeaderValue> {
     if head.extensions.get::<WebSocketRequest>().is_some() {
-        return zone.source.has_web_sockets().then_some(WEB_SOCKET);
+        return zone.source.is_http().then_some(WEB_SOCKET);
     }
     // On the way to a holder, the body of the request carries the connection.
     let is_possible = !has_body || (!zone.is_remote() && !matches!(head.method, Method::GET | Method::HEAD));
@@ -461,8 +467,8 @@ fn take_budget(zone: &ActiveZone, head: &mut Parts, visitor: &Visitor) -> Option
     share
 }
 
-fn as_sent(zone: &ActiveZone, headers: &HeaderMap) -> AsSent {
-    if zone.behaviour.is_proxy { AsSent::of(headers) } else { AsSent::default() }
+fn as_sent(zone: &ActiveZone, headers: &HeaderMap, facts: RequestFacts) -> AsSent {
+    if zone.behaviour.is_proxy { AsSent::of(headers, facts) } else { AsSent::default() }
 }
 
 fn check_method(zone: &ActiveZone, method: &Method) -> Result<(), Failure> {

@@ -322,6 +322,7 @@ impl Node {
         let mut visitor =
             routing::visitor(host, request.uri().port_u16(), target.starts_with("https"), client);
         visitor.is_trusted = request.headers_mut().remove("trusted").is_some();
+        visitor.facts = pop_server::RequestFacts::of(request.headers());
         let context = HandlerContext { visitor, files: Arc::new(StoreFiles(self.store.clone())) };
         (request, context)
     }

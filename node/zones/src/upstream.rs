@@ -6,9 +6,9 @@ mod ask_member;
 pub(crate) mod download;
 pub(crate) mod endless;
 pub(crate) mod holders;
+mod relay;
 pub(crate) mod reply;
 pub(crate) mod tunnel;
-mod upload;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,9 +16,8 @@ use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use parking_lot::RwLock;
+use pop_server::Sender;
 use pop_server::hosts::Body;
-use pop_server::{OriginSocket, Sender};
-use tokio::time::timeout;
 
 use self::download::{BodyEnd, BodySender, Download};
 use self::holders::Holders;
@@ -32,7 +31,7 @@ use crate::limits::fair_limiter::{FairLimiter, PermitGuard};
 use crate::limits::waiting_misses::WaitingMisses;
 use crate::migrate::entries::GracePeriod;
 use crate::origin::{OriginClient, RequestBody};
-use crate::request::{MEMBER_HEADER, MakeHead, ZoneRequest};
+use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
 use crate::zone::{ActiveZone, Role};
@@ -49,10 +48,6 @@ pub(crate) const FAILED: &str = "failed";
 pub(crate) const HIT: &str = "hit";
 /// A further value: the member cannot tell yet whether the body is whole, so no copy is stored.
 pub(crate) const OPEN_END: &str = "open-end";
-/// The number of members that are tried for a read.
-const MAX_TRIED: usize = 2;
-/// After the origin was silent for a member, each further source gets one in this many parts of the usual time.
-const SECOND_TRY_DIVISOR: u32 = 6;
 /// How long an open stream may be quiet.
 const STREAM_SILENCE: Duration = Duration::from_secs(3600);
 /// The number of requests of all zones that depend on an origin or a member, unless the node sets another.
@@ -74,34 +69,9 @@ pub(crate) struct Upstream {
 
 /// The origin's answer to a request for an upgrade.
 pub(crate) enum Upgraded {
-    /// A response with status 101 and an [`OriginSocket`].
+    /// A response with status 101 and an [`OriginSocket`](pop_server::OriginSocket).
     Yes(Response<Body>),
     No(Box<Reply>),
-}
-
-/// A read on its way from one source to the next.
-struct Attempt<'a> {
-    request: &'a ZoneRequest,
-    method: Method,
-    head: MakeHead<'a>,
-    /// The members that got no response from the origin.
-    failed: Vec<u32>,
-    /// The time for each further source, once the origin was silent for one.
-    shorter: Option<Duration>,
-}
-
-impl<'a> Attempt<'a> {
-    fn new(request: &'a ZoneRequest, method: Method, head: MakeHead<'a>) -> Self {
-        Self { request, method, head, failed: Vec::new(), shorter: None }
-    }
-
-    /// Returns the reply. If it shows that the origin works, the members that have failed are avoided.
-    fn finish(self, reply: Reply, is_verbatim: bool) -> Reply {
-        if !reply.status.is_server_error() && reply.stale_from.is_none() {
-            self.failed.into_iter().for_each(|member| self.request.zone.pause_member(member));
-        }
-        Reply { is_verbatim, ..reply }
-    }
 }
 
 impl Upstream {
@@ -177,117 +147,6 @@ impl Upstream {
         }
     }
 
-    /// Sends a `GET` or `HEAD` with further headers. The request of a member goes only to the origin or its holders.
-    pub(crate) async fn read(
-        &self,
-        request: &ZoneRequest,
-        method: Method,
-        extra: HeaderMap,
-    ) -> Result<Reply, Failure> {
-        let is_verbatim = extra == request.conditions;
-        let head = || request.head(method.clone(), &extra);
-        self.read_in_order(Attempt::new(request, method.clone(), &head), self.route_of(request), is_verbatim)
-            .await
-    }
-
-    /// Sends a client's own `GET` or `HEAD` as it is. Other members only stand in if this node does not reach the origin: a
-    /// response that nobody stores would depend on them for nothing.
-    pub(crate) async fn read_own(&self, request: &ZoneRequest) -> Result<Reply, Failure> {
-        let MemberOrder { before, after } =
-            if request.zone.is_remote() { MemberOrder::default() } else { self.route_of(request) };
-        let order = MemberOrder { before: Vec::new(), after: [before, after].concat() };
-        self.read_in_order(Attempt::new(request, request.method.clone(), &|| request.own_head()), order, true)
-            .await
-    }
-
-    fn route_of(&self, request: &ZoneRequest) -> MemberOrder {
-        if request.is_from_member() {
-            MemberOrder::default()
-        } else {
-            self.route(&request.zone, &request.key)
-        }
-    }
-
-    async fn read_in_order(
-        &self,
-        mut attempt: Attempt<'_>,
-        MemberOrder { before, after }: MemberOrder,
-        is_verbatim: bool,
-    ) -> Result<Reply, Failure> {
-        let request = attempt.request;
-        let _permit = self.admit(request)?;
-        let zone = &request.zone;
-        let usable =
-            |members: Vec<u32>| members.into_iter().filter(|member| !zone.state.is_member_paused(*member));
-        let mut tried = 0;
-        for member in usable(before).take(MAX_TRIED) {
-            tried += 1;
-            if let Some(reply) = Box::pin(self.read_from_member(&mut attempt, member)).await {
-                return Ok(attempt.finish(reply, is_verbatim));
-            }
-        }
-        let silence = attempt.shorter.unwrap_or(self.silence(zone));
-        if zone.is_remote() {
-            match Box::pin(self.ask_holders(request, attempt.head, &RequestBody::new(Body::empty()), silence))
-                .await
-            {
-                Ok((holder, response)) => {
-                    let reply = self.member_reply(request, &attempt.method, response, holder);
-                    return Ok(attempt.finish(reply, is_verbatim));
-                }
-                Err(failure) if zone.origins.is_empty() => {
-                    return Err(failure.unwrap_or(Failure::Unreachable));
-                }
-                Err(_) => {}
-            }
-        }
-        let failure = match self.origin.send(request, attempt.head, None, silence).await {
-            Ok(response) => {
-                let reply = self.reply(request, &attempt.method, response, None);
-                return Ok(attempt.finish(reply, is_verbatim));
-            }
-            Err(failure @ (Failure::Unreachable | Failure::TimedOut | Failure::Silent)) => failure,
-            Err(failure) => return Err(failure),
-        };
-        // The fault may be that of this node's network.
-        if failure != Failure::Unreachable {
-            attempt.shorter = Some(self.silence(zone) / SECOND_TRY_DIVISOR);
-        }
-        for member in usable(after).take(usize::from(tried < MAX_TRIED)) {
-            if let Some(reply) = Box::pin(self.read_from_member(&mut attempt, member)).await {
-                return Ok(attempt.finish(reply, is_verbatim));
-            }
-        }
-        // A holder with other options answers only past its cache.
-        if zone.role == Role::Holder && !zone.differing.is_empty() && !request.is_from_member() {
-            let body = RequestBody::new(Body::empty());
-            let silence = attempt.shorter.unwrap_or(silence);
-            if let Ok((holder, response)) =
-                Box::pin(self.ask_holders(request, attempt.head, &body, silence)).await
-            {
-                let reply = self.member_reply(request, &attempt.method, response, holder);
-                return Ok(attempt.finish(reply, is_verbatim));
-            }
-        }
-        Err(failure)
-    }
-
-    /// Returns the response of a member, or `None` if the next source must be asked.
-    async fn read_from_member(&self, attempt: &mut Attempt<'_>, member: u32) -> Option<Reply> {
-        let request = attempt.request;
-        let asked = self.ask_while_alive(member, &request.zone, (attempt.head)());
-        let response = timeout(attempt.shorter.unwrap_or(Duration::MAX), asked).await.ok()??;
-        if response.headers().get(MEMBER_HEADER)? == FAILED {
-            // The fault may be that of the member's network.
-            attempt.failed.push(member);
-            if matches!(response.status().as_u16(), 503 | 504) {
-                attempt.shorter = Some(self.silence(&request.zone) / SECOND_TRY_DIVISOR);
-            }
-            return None;
-        }
-        Some(self.member_reply(request, &attempt.method, response, member))
-    }
-
     /// Returns the reply for a response that has [`MEMBER_HEADER`].
     pub(crate) fn member_reply(
         &self,
@@ -313,64 +172,25 @@ impl Upstream {
 
     /// Avoids a member whose origin has failed, if the origin answers this node.
     pub(crate) async fn check_member(&self, request: &ZoneRequest, member: u32) {
-        let head = || request.head(Method::HEAD, &HeaderMap::new());
-        let response = self.origin.send(request, &head, None, self.silence(&request.zone)).await;
+        let head = request.head(Method::HEAD, &HeaderMap::new());
+        let response =
+            self.origin.send(request, head, &RequestBody::default(), self.silence(&request.zone)).await;
         if response.is_ok_and(|response| !response.status().is_server_error()) {
             request.zone.pause_member(member);
         }
     }
 
-    /// Sends a request to the origin as the client has made it.
-    pub(crate) async fn pass(&self, request: &ZoneRequest, body: Body) -> Result<Reply, Failure> {
-        let _permit = self.admit(request)?;
-        let mut body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
-        let zone = &request.zone;
-        let shared = (body.is_some() || !zone.holders.is_empty())
-            .then(|| RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default()));
-        if let Some(shared) = &shared {
-            body = body.map(|_| Body::new(shared.clone()));
-        }
-        let for_holders = shared.as_ref().filter(|_| !zone.holders.is_empty());
-        let ask_holder = async |shared| {
-            let (holder, response) = Box::pin(self.pass_to_holder(request, shared)).await?;
-            Ok::<_, Option<Failure>>(self.member_reply(request, &request.method, response, holder))
-        };
-        if let Some(shared) = for_holders.filter(|_| zone.is_remote()) {
-            match ask_holder(shared).await {
-                Ok(reply) => return Ok(reply),
-                Err(Some(failure)) => return Err(failure),
-                Err(None) => {}
-            }
-        }
-        if let Some(shared) = &shared {
-            shared.read_ahead_if_small(&request.headers).await;
-        }
-        match (self.send_own(request, body).await, for_holders) {
-            (Ok(response), _) => Ok(self.reply(request, &request.method, response, None)),
-            (Err(failure), Some(shared)) if request.may_ask_other_holder() => {
-                ask_holder(shared).await.map_err(|other| other.unwrap_or(failure))
-            }
-            (Err(failure), _) => Err(failure),
-        }
-    }
-
-    /// Sends a request to the origins of this node as the client has made it.
-    async fn send_own(&self, request: &ZoneRequest, body: Option<Body>) -> Result<Response<Body>, Failure> {
-        self.origin.send(request, &|| request.own_head(), body, self.silence(&request.zone)).await
-    }
-
     /// Asks the origin for an upgrade. An upgraded connection counts as a connection of the gateway, not as a request.
     pub(crate) async fn upgrade(&self, request: &ZoneRequest, body: Body) -> Result<Upgraded, Failure> {
         let _permit = self.admit(request)?;
-        let body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
-        let mut response = self.send_own(request, body).await?;
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Ok(Upgraded::No(Box::new(self.reply(request, &request.method, response, None))));
-        }
-        let origin = OriginSocket::Upgrade(hyper::upgrade::on(&mut response));
-        response.extensions_mut().clear();
-        response.extensions_mut().insert(origin);
-        Ok(Upgraded::Yes(response.map(|_| Body::empty())))
+        let body = relay::body_of(request, body);
+        let response =
+            self.origin.send(request, request.own_head(), &body, self.silence(&request.zone)).await?;
+        Ok(if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            Upgraded::Yes(response)
+        } else {
+            Upgraded::No(Box::new(self.reply(request, &request.method, response, None)))
+        })
     }
 
     fn reply(

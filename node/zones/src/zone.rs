@@ -3,10 +3,12 @@
 pub(crate) mod access;
 pub(crate) mod behaviour;
 pub(crate) mod policy;
+pub(crate) mod server;
 pub(crate) mod source;
 pub(crate) mod state;
 pub(crate) mod unused_rules;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -24,7 +26,8 @@ use pop_server::{HostCounters, SecretFile};
 use self::access::{ZoneGuards, is_only_for_users, separates_repositories};
 use self::behaviour::Behaviour;
 use self::policy::{PathRule, PathRules};
-use self::source::Source;
+use self::server::OriginServer;
+use self::source::{Source, target_in, web_url};
 use self::state::{BodyFlow, ZoneState, ZoneTally};
 use crate::cluster::published::Publication;
 use crate::failure::Failure;
@@ -32,6 +35,7 @@ use crate::key::{Key, short_hash};
 use crate::migrate::keys::RESTRICTED;
 use crate::mirror::fill_space::MirrorFile;
 use crate::protection::Protection;
+use crate::rules::location::split_origin;
 
 /// How long the origins of a mirror may be silent, unless it has a timeout. containerd waits 30 seconds for an answer.
 const MIRROR_TIMEOUT: Duration = Duration::from_secs(25);
@@ -64,6 +68,8 @@ pub(crate) struct ActiveZone {
     pub(crate) added: SystemTime,
     /// The URLs of the origins in their order, without slashes at their ends.
     pub(crate) origins: Vec<String>,
+    /// The server of each, with the path of its URL.
+    servers: Vec<Option<(OriginServer, String)>>,
     pub(crate) source: Source,
     pub(crate) behaviour: Behaviour,
     pub(crate) host: OriginHost,
@@ -151,6 +157,7 @@ impl ActiveZone {
             differing: HashMap::new(),
             is_contested: false,
             state: Arc::new(ZoneState::new(origins.len())),
+            servers: origins.iter().map(|origin| to_server(origin)).collect(),
             origins,
             host: if policy.keeps_host() { OriginHost::Visitor } else { fixed },
             // An invalid fingerprint matches no certificate, instead of leaving the decision to the authorities.
@@ -304,10 +311,10 @@ impl ActiveZone {
     }
 
     /// Returns the headers that the origins get instead of the client's. Cancel safe.
-    pub(crate) async fn request_headers(&self) -> Result<HeaderMap, String> {
-        let mut headers = self.request_headers.clone();
+    pub(crate) async fn request_headers(&self) -> Result<Cow<'_, HeaderMap>, String> {
+        let mut headers = Cow::Borrowed(&self.request_headers);
         if let Some(path) = &self.policy.request_headers_file {
-            headers.extend(HeaderMap::clone(&*self.secret_headers.get(path).await?));
+            headers.to_mut().extend(HeaderMap::clone(&*Box::pin(self.secret_headers.get(path)).await?));
         }
         Ok(headers)
     }
@@ -471,8 +478,22 @@ impl ActiveZone {
         self.source.url_at(origin, self.config.path(), target).ok_or(Failure::Path)
     }
 
-    /// The same for the first origin.
+    /// Like [`Self::url_at`] for a web server, which is named by its index. Returns the server, and the target there.
+    pub(crate) fn address_at<'a>(
+        &self,
+        index: usize,
+        target: &'a str,
+    ) -> Result<(&OriginServer, Cow<'a, str>), Failure> {
+        let (server, folder) = self.servers.get(index).and_then(Option::as_ref).ok_or(Failure::Path)?;
+        Ok((server, target_in(folder, self.config.path(), target).ok_or(Failure::Path)?))
+    }
+
+    /// Like [`Self::url_at`] for the first origin.
     pub(crate) fn origin_url(&self, target: &str) -> Result<Uri, Failure> {
         self.url_at(self.config.origin(), target)
     }
+}
+
+fn to_server(origin: &str) -> Option<(OriginServer, String)> {
+    Some((OriginServer::of_origin(origin)?, split_origin(web_url(origin)).path.to_owned()))
 }

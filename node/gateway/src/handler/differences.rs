@@ -14,7 +14,7 @@ use pop_server::dictionary::{
     self, AvailableDictionary, Differences, Effort, EncodedFile, PlainHashes, StoredDictionary,
     USE_AS_DICTIONARY,
 };
-use pop_server::{Encoding, HandlerContext, HttpError, Route, Storable, Target, Visitor, headers};
+use pop_server::{Encoding, HandlerContext, HttpError, RareField, Route, Storable, Target, Visitor, headers};
 use pop_units::ByteCount;
 use tokio::time::{sleep, timeout};
 
@@ -73,7 +73,8 @@ impl DifferenceRequest {
         visitor: &Visitor,
         head: &Parts,
     ) -> Option<Box<Self>> {
-        let available = AvailableDictionary::of(head)?;
+        let available =
+            visitor.facts.may_have(RareField::Dictionary).then(|| AvailableDictionary::of(head))??;
         let old = available.url.path();
         let new = head.uri.path();
         let is_alike = (matches!(route.target, Target::Site(_)) || route.offers_dictionaries())
@@ -164,7 +165,7 @@ impl Search<'_> {
             Target::Site(served) => site::stored_dictionaries(state, served, visitor, &head).await,
             Target::Handler(handler) => {
                 let files = Arc::new(ZoneFiles { state: Arc::clone(state), spans: None });
-                state.filters.access.hide_tokens(&mut head.headers);
+                state.filters.access.hide_tokens(&mut head.headers, visitor.facts);
                 let context = HandlerContext { visitor: visitor.clone(), files };
                 Vec::from_iter(handler.stored_dictionary(head, context).await)
             }

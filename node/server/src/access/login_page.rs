@@ -7,11 +7,12 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use maud::{Html, html};
 use pop_task::unix_seconds;
 
-use super::users::{AccessUser, LOGIN_COOKIE, TOKEN_HEADER, sent_tokens};
+use super::users::{AccessUser, TOKEN_HEADER, sent_tokens};
 use crate::error::HttpError;
 use crate::media_ranges::accepts_html;
 use crate::page;
 use crate::request::client;
+use crate::request::facts::LOGIN_COOKIE;
 use crate::request::visitor::Visitor;
 
 const SCRIPT: &str = include_str!("login.js");

@@ -9,10 +9,10 @@ use pop_web_rules::geo::GeoSource;
 use pop_web_rules::{cookies, remove_cookie};
 use tokio_util::sync::CancellationToken;
 
+use crate::request::facts::{LOGIN_COOKIE, RareField, RequestFacts};
+
 /// The page that turns a token into a cookie, on each host with a login.
 pub const LOGIN_PATH: &str = "/.pop/login";
-/// The cookie with the token. Its prefix keeps other hosts and plain HTTP from setting it.
-pub const LOGIN_COOKIE: &str = "__Host-pop-login";
 /// The header with the token.
 pub const TOKEN_HEADER: HeaderName = HeaderName::from_static("pop-token");
 
@@ -53,11 +53,12 @@ pub struct AccessSources {
 
 impl AccessSources {
     /// Keeps a user's token from an origin, also on a route without a login. Any other token can be for a node behind this one.
-    pub fn hide_tokens(&self, headers: &mut HeaderMap) {
-        if self
-            .users
-            .as_ref()
-            .is_some_and(|users| sent_tokens(headers).any(|token| users.find(token).is_some()))
+    pub fn hide_tokens(&self, headers: &mut HeaderMap, facts: RequestFacts) {
+        if (facts.may_have(RareField::LoginCookie) || headers.contains_key(TOKEN_HEADER))
+            && self
+                .users
+                .as_ref()
+                .is_some_and(|users| sent_tokens(headers).any(|token| users.find(token).is_some()))
         {
             remove_cookie(headers, LOGIN_COOKIE);
             headers.remove(TOKEN_HEADER);

@@ -8,15 +8,11 @@ use std::net::IpAddr;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
+use super::facts::RareField;
+
 /// Returns whether a proxy has forwarded the request, according to its headers.
 pub fn came_through_proxy(headers: &HeaderMap) -> bool {
-    // Every request passes here. A match on texts compares their lengths first, and so skips most names at once.
-    headers.keys().map(HeaderName::as_str).any(|name| {
-        matches!(
-            name,
-            "forwarded" | "via" | "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-proto" | "x-real-ip"
-        )
-    })
+    headers.keys().any(|name| RareField::of(name) == Some(RareField::Forwarding))
 }
 
 /// Returns whether the traffic of a request leaves this machine: its client is on another one, or behind a proxy.

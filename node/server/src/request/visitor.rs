@@ -2,11 +2,10 @@
 
 use std::net::IpAddr;
 
-use http::HeaderMap;
 use http::request::Parts;
 use ipnet::IpNet;
 
-use super::client;
+use super::facts::{RareField, RequestFacts};
 use super::host::{self, RequestHost};
 use crate::error::HttpError;
 use crate::extensions::RequestTransport;
@@ -30,6 +29,8 @@ pub struct Visitor {
     pub is_trusted: bool,
     /// Whether the peer is a trusted proxy. If not, `Forwarded` and `X-Forwarded-` headers may be forged.
     pub is_from_proxy: bool,
+    /// The rare headers that the client has sent.
+    pub facts: RequestFacts,
 }
 
 impl Visitor {
@@ -42,15 +43,22 @@ impl Visitor {
     ) -> Self {
         let is_tls = head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls);
         let is_from_proxy = host::is_trusted_proxy(proxies, peer);
-        let client = host::client_address(proxies, &head.headers, peer);
-        let is_address_known = Self::is_sender_known(&head.headers, is_from_proxy);
+        let facts = RequestFacts::of(&head.headers);
+        let is_forwarded = facts.may_have(RareField::Forwarding);
+        let client = if is_forwarded {
+            host::client_address(proxies, &head.headers, peer)
+        } else {
+            peer.to_canonical()
+        };
+        let is_address_known = !is_forwarded || (is_from_proxy && host::has_forwarded_client(&head.headers));
         Self {
             is_tls,
             is_address_known,
             client,
             is_trusted: is_address_known && is_in_trusted_network(client),
             is_from_proxy,
-            ..Self::direct(host::parse(head, is_tls, is_from_proxy), peer)
+            facts,
+            ..Self::direct(host::parse(head, is_tls, is_from_proxy && is_forwarded), peer)
         }
     }
 
@@ -66,6 +74,7 @@ impl Visitor {
             client: peer.to_canonical(),
             is_trusted: false,
             is_from_proxy: false,
+            facts: RequestFacts::UNKNOWN,
         }
     }
 
@@ -95,10 +104,6 @@ impl Visitor {
     /// Returns the client's address, unless a proxy is not trusted or does not report it.
     pub fn known_client(&self) -> Option<IpAddr> {
         self.is_address_known.then_some(self.client)
-    }
-
-    fn is_sender_known(headers: &HeaderMap, is_from_proxy: bool) -> bool {
-        !client::came_through_proxy(headers) || (is_from_proxy && host::has_forwarded_client(headers))
     }
 
     /// Returns whether the client is on loopback. That gives no right over the node, because a tunnel may end there.

@@ -13,6 +13,7 @@ use crate::extensions::{
     LoginChallenge, NoTimeLimit, OriginSocket, Upgrade, UpgradeOffer, UploadState, WebSocketRequest,
 };
 use crate::headers;
+use crate::request::facts::RareField;
 use crate::route::handler::{HandlerContext, HostHandler};
 
 /// Passes a request to a handler, with an extension instead of its `Upgrade` header, and without a second name for its host.
@@ -23,17 +24,20 @@ pub async fn forward(
     mut head: Parts,
     body: Body,
 ) -> Response<Body> {
-    let is_forwarded = head.extensions.get() == Some(&Upgrade::WebSocket) && handler.forwards_web_sockets();
+    let facts = context.visitor.facts;
+    let has_upgrade = facts.may_have(RareField::Upgrade);
+    let is_forwarded =
+        has_upgrade && head.extensions.get() == Some(&Upgrade::WebSocket) && handler.forwards_web_sockets();
     if is_forwarded {
         head.extensions.insert(WebSocketRequest);
-    } else if headers::has_directive(&head.headers, &header::UPGRADE, "websocket") {
+    } else if has_upgrade && headers::has_directive(&head.headers, &header::UPGRADE, "websocket") {
         // The client may already have sent frames, which must not be read as requests.
         let error = HttpError::new(StatusCode::NOT_IMPLEMENTED, "this server does not forward WebSockets");
         return error.with_header(header::CONNECTION, HeaderValue::from_static("close")).into_response();
     }
     // Other upgrades are only offers. Java's client, for example, offers h2c with each request.
-    let offer =
-        head.headers.remove(header::UPGRADE).filter(|_| head.extensions.get() == Some(&Upgrade::Other));
+    let offer = has_upgrade.then(|| head.headers.remove(header::UPGRADE)).flatten();
+    let offer = offer.filter(|_| head.extensions.get() == Some(&Upgrade::Other));
     if let Some(protocols) = &offer {
         head.extensions.insert(UpgradeOffer(protocols.clone()));
     }
@@ -46,7 +50,7 @@ pub async fn forward(
         head.headers.insert(header::HOST, authority);
         head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
     }
-    access.hide_tokens(&mut head.headers);
+    access.hide_tokens(&mut head.headers, facts);
     let mut response = handler.respond(Request::from_parts(head, body), context).await;
     if (is_forwarded || offer.is_some()) && response.extensions().get::<OriginSocket>().is_some() {
         let protocol = offer.unwrap_or(HeaderValue::from_static("websocket"));

@@ -6,7 +6,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use pop_task::limiter::{Meter, ShapedStream};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use crate::access::revocation::Revocation;
@@ -29,7 +29,7 @@ pub(super) async fn relay(
     revocation: Revocation,
     meter: Option<Meter>,
 ) {
-    let Ok(Some(origin)) = timeout(state.limits.head_timeout, origin.open()).await else { return };
+    let Some(origin) = origin.take() else { return };
     let _stream = stats.open_streams.enter();
     let copied = async {
         match meter {

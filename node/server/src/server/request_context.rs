@@ -19,6 +19,7 @@ use tracing::Instrument;
 use crate::error::HttpError;
 use crate::extensions::{
     ClientConnection, LoginChallenge, NoTimeLimit, Relayed, RequestTransport, Upgrade, UploadState,
+    has_arrived,
 };
 use crate::headers::{X_REQUEST_ID, has_directive};
 use crate::metrics::RejectReason;
@@ -201,7 +202,7 @@ impl RequestContext {
         if response.extensions().get::<NoTimeLimit>().is_some() {
             self.remove_time_limit();
         }
-        if response.extensions().get::<Relayed>().is_some() {
+        if response.extensions().get::<Relayed>().is_some() && !has_arrived(response) {
             self.count_as_connection(record);
         }
     }

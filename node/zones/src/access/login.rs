@@ -8,15 +8,17 @@ use std::fmt;
 use std::net::IpAddr;
 
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use parking_lot::Mutex;
-use pop_server::{ClientConnection, Visitor};
+use pop_server::{ClientConnection, RareField, Visitor};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::rules::fields;
 
 /// The beginnings of the names of the schemes. Windows also has `Nego2`.
 const SCHEMES: [&[u8]; 3] = [b"ntlm", b"nego", b"kerberos"];
+/// The headers that can have a credential with one of them.
+pub(crate) static CREDENTIALS: [HeaderName; 2] = [header::AUTHORIZATION, header::PROXY_AUTHORIZATION];
 /// The number of logins of one client's connection. A further one ends the oldest, whose client must log in again.
 const MAX_LOGINS: usize = 16;
 
@@ -55,7 +57,7 @@ impl Login {
     /// Returns the login that a request begins or continues. Without one, it has no connection to the origin of its own.
     pub(crate) fn of_client(zone: u64, head: &Parts, visitor: &Visitor) -> Option<Self> {
         let connection = head.extensions.get::<ClientConnection>()?;
-        let is_beginning = has_credential(&head.headers);
+        let is_beginning = visitor.facts.may_have(RareField::Authorization) && has_credential(&head.headers);
         if is_beginning {
             connection.enable_logins::<ConnectionLogins>();
         }
@@ -93,16 +95,18 @@ impl fmt::Display for LoginId {
 
 /// Returns whether a request can log in the connection that carries it.
 pub(crate) fn has_credential(request: &HeaderMap) -> bool {
-    has_scheme(request, header::AUTHORIZATION) || has_scheme(request, header::PROXY_AUTHORIZATION)
+    CREDENTIALS.iter().any(|name| request.get_all(name).iter().any(has_scheme))
 }
 
 /// Returns whether a response asks the client to log in its connection.
 pub(crate) fn is_challenge<B>(response: &Response<B>) -> bool {
-    response.status() == StatusCode::UNAUTHORIZED && has_scheme(response.headers(), header::WWW_AUTHENTICATE)
+    response.status() == StatusCode::UNAUTHORIZED
+        && response.headers().get_all(header::WWW_AUTHENTICATE).iter().any(has_scheme)
 }
 
-fn has_scheme(headers: &HeaderMap, name: HeaderName) -> bool {
-    fields::items(headers, name).any(|item| {
+/// Returns whether a line names a scheme that logs in a connection.
+pub(crate) fn has_scheme(line: &HeaderValue) -> bool {
+    fields::items_in(line.as_bytes()).any(|item| {
         SCHEMES
             .iter()
             .any(|scheme| item.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme)))

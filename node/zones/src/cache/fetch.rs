@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use self::confirmation::Confirmation;
 use crate::cache::compress::compress;
 use crate::cache::fill::Filler;
-use crate::cache::flights::{FlightKey, RefusalScope};
+use crate::cache::flights::FlightKey;
 use crate::cache::response::Planned;
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::failure::Failure;
@@ -87,27 +87,35 @@ pub(crate) enum FetchOutcome {
 impl Fetch {
     /// Fetches the response. If the future is dropped before the head has arrived, the request to the origin ends.
     pub(crate) async fn run(&self) -> Result<Fetched, Failure> {
-        let result = self.fetch().await;
-        if matches!(result, Err(Failure::TimedOut)) {
-            self.cache.flights.note(&self.request, RefusalScope::Single, Refusal::TimedOut);
-        }
-        result
-    }
-
-    async fn fetch(&self) -> Result<Fetched, Failure> {
-        let is_own = self.purpose == FetchPurpose::Own;
-        if !is_own && self.cache.entries.has_backlog() {
+        if self.cache.entries.has_backlog() {
             timeout(self.cache.limits.stall, self.cache.entries.wait_for_writer())
                 .await
                 .map_err(|_| Failure::Busy)?;
         }
-        let is_suspect =
-            self.stale.as_ref().is_some_and(|stale| stale.is_suspect(self.request.zone.behaviour));
-        // The validator of a user's page may also be that of the page for strangers.
-        let known = self.stale.as_deref().filter(|_| !is_suspect);
         let budget = self.budget.lock().take();
-        let mut reply = Reply::paid_with(budget, pin!(self.send(known))).await?;
-        self.cache.flights.forget(&self.request.key, RefusalScope::Single);
+        let reply = Reply::paid_with(budget, pin!(self.send(self.known()))).await;
+        self.on_reply(self.cache.flights.on_result(&self.request, reply)?).await
+    }
+
+    /// Takes over the response to a client's own read.
+    pub(crate) async fn adopt(&self, reply: Reply) -> Result<Fetched, Failure> {
+        self.on_reply(self.check_part(reply, self.request.conditions.contains_key(header::RANGE))?).await
+    }
+
+    /// Returns the entry that can be validated. The validator of a user's page may also be that of the page for strangers.
+    fn known(&self) -> Option<&Entry> {
+        self.stale.as_deref().filter(|stale| !stale.is_suspect(self.request.zone.behaviour))
+    }
+
+    async fn on_reply(&self, reply: Reply) -> Result<Fetched, Failure> {
+        Box::pin(self.judge(reply))
+            .await
+            .inspect_err(|failure| self.cache.flights.on_failure(&self.request, failure))
+    }
+
+    /// Renews the entry, stores the response, or leaves it to its client.
+    async fn judge(&self, mut reply: Reply) -> Result<Fetched, Failure> {
+        let is_own = self.purpose == FetchPurpose::Own;
         if let Some(member) = reply.stale_from.filter(|_| self.request.zone.state.may_check_member()) {
             let (cache, request) = (Arc::clone(&self.cache), Arc::clone(&self.request));
             self.cache.spawn(async move { cache.upstream.check_member(&request, member).await });
@@ -117,7 +125,7 @@ impl Fetch {
             Box::pin(name.learn(&reply, self.stale.as_ref().map(|stale| stale.status))).await;
         }
         let mut validated = None;
-        if let Some(stale) = known {
+        if let Some(stale) = self.known() {
             if self.is_replaced_by(stale, &reply) {
                 return Err(Failure::Status(reply.status));
             }
@@ -190,10 +198,6 @@ impl Fetch {
     /// Sends the request with the conditions of an entry, and with a range whose response can be stored.
     async fn send(&self, stale: Option<&Entry>) -> Result<Reply, Failure> {
         let conditions = &self.request.conditions;
-        if self.purpose == FetchPurpose::Own {
-            let reply = self.cache.upstream.read_own(&self.request).await?;
-            return self.check_part(reply, conditions.contains_key(header::RANGE));
-        }
         let is_awaited = self.purpose == FetchPurpose::Shared;
         let mut extra = stale.map(|stale| stale.conditions(&self.request)).unwrap_or_default();
         if self.stale.is_none() && is_awaited && self.cache.flights.expects_refusal(&self.request) {
@@ -431,25 +435,15 @@ impl Fetch {
         if refusal == Refusal::TooLarge {
             self.request.zone.tally.too_large.fetch_add(1, Ordering::Relaxed);
         }
-        // These statuses say nothing about the stored response, or about the next one.
-        if !matches!(reply.status.as_u16(), 304 | 412 | 416) {
-            self.refuse(refusal, reply.status);
-        }
+        self.refuse(refusal, reply.status);
         FetchOutcome::Passed(Box::new(Reply { refusal: Some(refusal), ..reply }))
     }
 
     /// Releases the requests that would be refused too. Removes the stale entry if the response shows that it is outdated.
     fn refuse(&self, refusal: Refusal, status: StatusCode) {
-        let scope = match refusal {
-            // Other requests wait for the confirmation, which notes its own result.
-            Refusal::Unconfirmed => return,
-            Refusal::TooLarge | Refusal::NoSpace | Refusal::Withheld => RefusalScope::All,
-            // An origin that recovers from errors needs collapsed requests most.
-            _ if status.as_u16() >= 400 || refusal == Refusal::Request => RefusalScope::Single,
-            _ if self.request.traits.has_credential => RefusalScope::Credentialed,
-            _ => RefusalScope::All,
-        };
-        self.cache.flights.note(&self.request, scope, refusal);
+        if !self.cache.flights.on_refusal(&self.request, refusal, status) {
+            return;
+        }
         let is_personal = matches!(
             refusal,
             Refusal::Authorization | Refusal::Cookie | Refusal::Credential | Refusal::Request

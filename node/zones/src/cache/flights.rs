@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderName;
+use http::{HeaderName, StatusCode};
 use parking_lot::Mutex;
 use pop_dag::hash::Digest;
 use tokio::sync::watch;
@@ -136,6 +136,42 @@ impl Flights {
         }
     }
 
+    /// Notes whether a request has got the head of a response, and returns the result.
+    pub(crate) fn on_result<T>(
+        &self,
+        request: &ZoneRequest,
+        result: Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        match &result {
+            Ok(_) => self.forget(&request.key, RefusalScope::Single),
+            Err(failure) => self.on_failure(request, failure),
+        }
+        result
+    }
+
+    pub(crate) fn on_failure(&self, request: &ZoneRequest, failure: &Failure) {
+        if *failure == Failure::TimedOut {
+            self.note(request, RefusalScope::Single, Refusal::TimedOut);
+        }
+    }
+
+    /// Releases the requests that would be refused like this one. Returns whether the refusal says anything about others.
+    pub(crate) fn on_refusal(&self, request: &ZoneRequest, refusal: Refusal, status: StatusCode) -> bool {
+        let scope = match refusal {
+            // These statuses say nothing about the stored response, or about the next one.
+            _ if matches!(status.as_u16(), 304 | 412 | 416) => return false,
+            // Other requests wait for the confirmation, which notes its own result.
+            Refusal::Unconfirmed => return false,
+            Refusal::TooLarge | Refusal::NoSpace | Refusal::Withheld => RefusalScope::All,
+            // An origin that recovers from errors needs collapsed requests most.
+            _ if status.as_u16() >= 400 || refusal == Refusal::Request => RefusalScope::Single,
+            _ if request.traits.has_credential => RefusalScope::Credentialed,
+            _ => RefusalScope::All,
+        };
+        self.note(request, scope, refusal);
+        true
+    }
+
     /// Notes why the response to a request was not stored.
     pub(crate) fn note(&self, request: &ZoneRequest, scope: RefusalScope, refusal: Refusal) {
         if scope == RefusalScope::All {
@@ -146,7 +182,7 @@ impl Flights {
         self.refusals.insert((request.key, scope), NotedRefusal { since: Instant::now(), refusal, header });
     }
 
-    pub(crate) fn forget(&self, key: &Key, scope: RefusalScope) {
+    fn forget(&self, key: &Key, scope: RefusalScope) {
         self.refusals.remove(&(*key, scope));
     }
 

@@ -95,6 +95,7 @@ impl<'a> Lookup<'a> {
                 Some((_, Reuse::Demanded)) => {
                     Box::pin(self.miss(&Found { reason: ForwardReason::Request, ..found }, false)).await
                 }
+                None if self.is_own(&found) => self.miss_alone(&found).await,
                 Some((_, Reuse::Stale)) | None => Box::pin(self.miss(&found, true)).await,
             };
             let failure = match result {
@@ -119,7 +120,7 @@ impl<'a> Lookup<'a> {
         let Some(share) = self.request.budget.as_ref().filter(|_| self.budget.is_none()) else {
             return Ok(false);
         };
-        self.budget = Some(share.acquire().await?);
+        self.budget = Some(Box::pin(share.acquire()).await?);
         Ok(true)
     }
 
@@ -227,17 +228,9 @@ impl<'a> Lookup<'a> {
         let cache = self.cache;
         let zone = &self.request.zone;
         let is_silent = zone.state.is_origin_silent();
-        // Before the other queues, which waiting crawlers would fill.
-        if self.request.budget.is_some()
-            && !cache.flights.is_running(&found.flight)
-            && self.spend_budget().await?
-        {
+        if self.wait_for_turn(found, is_silent).await? {
             return Ok(None);
         }
-        if !is_silent && cache.upstream.queue(self.request).await? {
-            return Ok(None);
-        }
-        self.trace = Trace::forwarded(found.reason);
         let stale = found
             .entry
             .as_ref()
@@ -265,6 +258,28 @@ impl<'a> Lookup<'a> {
         }
     }
 
+    /// Like [`Self::miss`] for a client's own read without an entry, which waits for no other request.
+    async fn miss_alone(&mut self, found: &Found) -> Result<Option<Response<Body>>, Failure> {
+        if self.wait_for_turn(found, self.request.zone.state.is_origin_silent()).await? {
+            return Ok(None);
+        }
+        self.relay(found).await.map(Some)
+    }
+
+    /// Passes the budget and the queue for misses. Returns whether the cache may have changed meanwhile.
+    async fn wait_for_turn(&mut self, found: &Found, is_silent: bool) -> Result<bool, Failure> {
+        let Self { cache, request, .. } = *self;
+        // Before the other queues, which waiting crawlers would fill.
+        let has_waited = (request.budget.is_some()
+            && !cache.flights.is_running(&found.flight)
+            && self.spend_budget().await?)
+            || (!is_silent && cache.upstream.queue(request).await?);
+        if !has_waited {
+            self.trace = Trace::forwarded(found.reason);
+        }
+        Ok(has_waited)
+    }
+
     /// Waits for the fetch of another request, or fetches. If that other fetch hangs, `stale` is served.
     async fn collapse(
         &mut self,
@@ -272,16 +287,11 @@ impl<'a> Lookup<'a> {
         may_wait: bool,
         stale: Option<Arc<Entry>>,
     ) -> Result<Option<Response<Body>>, Failure> {
-        let is_own = self.is_own(found);
-        if self.is_passed(found) {
-            return Box::pin(self.pass_unless_replaced(is_own)).await.map(Some);
+        if self.is_own(found) {
+            return Box::pin(self.relay(found)).await.map(Some);
         }
-        if is_own {
-            self.spend_budget().await?;
-            let fetch = self.new_fetch(found, FetchPurpose::Own);
-            let mut fetched = fetch.run().await?;
-            fetch.confirm(&mut fetched, None);
-            return self.respond_with(fetched, found).await.map(Some);
+        if self.is_passed(found) {
+            return Box::pin(self.pass_unless_replaced(false)).await.map(Some);
         }
         let traits = self.request.traits;
         let is_found = |entry: &Option<Arc<Entry>>| {
@@ -343,13 +353,15 @@ impl<'a> Lookup<'a> {
         let behaviour = request.zone.behaviour;
         let flights = &self.cache.flights;
         let is_personal = behaviour.is_proxy && request.traits.has_credential;
-        let is_refused = flights.expects_refusal(request)
-            && (found.entry.is_none() || is_personal)
-            && (request.zone.is_remote() || !flights.lacks_space(&request.key));
-        is_refused
-            || request.is_signed()
+        let is_refused = || {
+            (found.entry.is_none() || is_personal)
+                && flights.expects_refusal(request)
+                && (request.zone.is_remote() || !flights.lacks_space(&request.key))
+        };
+        (is_personal && behaviour.expects_personal_pages && !found.is_storable)
             || (is_personal && found.is_for_others)
-            || (is_personal && behaviour.expects_personal_pages && !found.is_storable)
+            || request.is_signed()
+            || is_refused()
     }
 
     async fn fetch(&mut self, found: &Found, flight: Option<Flight>) -> Result<Response<Body>, Failure> {

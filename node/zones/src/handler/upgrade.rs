@@ -50,7 +50,7 @@ async fn open_at_holder(cache: &Arc<Cache>, request: &ZoneRequest) -> Result<Upg
     head.status = StatusCode::SWITCHING_PROTOCOLS;
     head.headers.remove(MEMBER_HEADER);
     head.headers.insert(header::UPGRADE, protocol);
-    head.extensions.insert(OriginSocket::Pipe(Arc::new(Some(client).into())));
+    head.extensions.insert(OriginSocket::new(client));
     cache.spawn(async move {
         inflow.copy(body).await;
         drop(permit);
@@ -66,7 +66,7 @@ pub(super) async fn join_with_member(
     asked: PassKind,
 ) -> Result<Response<Body>, Failure> {
     let Some(socket) = response.extensions_mut().remove::<OriginSocket>() else { return Ok(response) };
-    let (outflow, inflow) = tunnel::split(socket.open().await.ok_or(Failure::Unreachable)?);
+    let (outflow, inflow) = tunnel::split(socket.take().ok_or(Failure::Unreachable)?);
     cache.spawn(inflow.copy(from_member));
     let accepted = response.headers_mut().remove(header::UPGRADE).map_or(asked, PassKind::Upgrade);
     *response.status_mut() = StatusCode::OK;

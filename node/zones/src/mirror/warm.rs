@@ -301,7 +301,8 @@ impl<'a> Warming<'a> {
             Box::pin(self.reads.send(request)).await
         } else {
             request.headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("max-age=0"));
-            request.traits = RequestTraits::of(&request.headers);
+            request.facts = pop_server::RequestFacts::of(&request.headers);
+            request.traits = RequestTraits::of(&request.headers, request.facts);
             request.awaits_origin = true;
             self.reads.send_to_cache(request).await
         };

@@ -8,9 +8,9 @@ use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use pop_rpc::OriginCause;
 use pop_server::hosts::Body;
 
-use super::exchange::{NoResponse, RequestBody, exchange};
+use super::exchange::{NoResponse, exchange_at_url};
 use super::pool::{ConnectionPool, PoolKey};
-use super::{OriginClient, for_origin, report};
+use super::{OriginClient, RequestBody, for_origin, report};
 use crate::failure::Failure;
 use crate::request::FORWARDED_PROTO;
 use crate::rules::fields::FORWARDED_HOST;
@@ -39,7 +39,7 @@ pub(crate) async fn check_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
     // A fault of this node says nothing about the origins.
     let Ok(client) = origins.client(PoolKey::of(&zone, Some(name))).await else { return };
     let Ok(own_headers) = zone.request_headers().await else { return };
-    let head = check_request(&zone, name, own_headers);
+    let head = check_request(&zone, name, own_headers.into_owned());
     let mut checks = Vec::new();
     for (index, origin) in zone.origins.iter().enumerate() {
         checks.push(check_and_record(&client, &zone, index, origin, &head));
@@ -77,8 +77,8 @@ pub(super) async fn send_check(
     head: &Request<()>,
     timeout: Duration,
 ) -> Result<Response<Body>, NoResponse> {
-    let body = RequestBody::new(Body::empty());
-    let response = exchange(client, || head.clone(), &body, true, timeout).await?;
+    let body = RequestBody::default();
+    let response = exchange_at_url(client, head, &body, true, timeout).await?;
     let wants_https = response.status().is_redirection()
         && response
             .headers()
@@ -90,7 +90,7 @@ pub(super) async fn send_check(
     drop(response);
     let mut head = head.clone();
     head.headers_mut().insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
-    exchange(client, || head.clone(), &body, true, timeout).await
+    exchange_at_url(client, &head, &body, true, timeout).await
 }
 
 /// Records the result at once, so that it does not wait for a silent origin. Returns the error of one that is out.
@@ -118,7 +118,7 @@ async fn check(
     let health_path = zone.policy.health_path.as_deref();
     let url = check_url(origin, health_path)
         .ok_or_else(|| NoResponse::new(OriginCause::Other, "the health path is invalid"))?;
-    let head = for_origin(zone, head.clone(), origin, url);
+    let head = for_origin(zone, head, origin, url);
     // A healthy gRPC server rejects every `GET`, with a status or with a reset of the stream.
     let may_reject = zone.policy.http2 && health_path.is_none();
     let status = match send_check(client, &head, TIMEOUT).await {

@@ -1,13 +1,11 @@
-//! The server that a request is for, and new connections to it.
+//! New connections to a server.
 
 use std::error::Error;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use http::uri::{Authority, Parts, PathAndQuery, Scheme};
-use http::{Extensions, HeaderValue, Request, Uri};
+use http::{Extensions, Uri};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::Connection;
 use hyper_util::rt::TokioIo;
@@ -17,21 +15,7 @@ use tower::{BoxError, ServiceExt};
 
 use super::connection::{OriginConnection, Reach, connect_unix};
 use super::connector::{Connector, ProxyMode};
-use crate::rules::fields;
-
-/// An extension of a request that goes to this socket instead of the host in its URL. No URL, and so no redirect, can
-/// name a socket.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct UnixSocket(pub(super) PathBuf);
-
-/// The other end of a connection.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct OriginServer {
-    scheme: Option<Scheme>,
-    authority: Option<Authority>,
-    socket: Option<UnixSocket>,
-    pub(super) mode: ProxyMode,
-}
+use crate::zone::server::{OriginServer, UnixSocket};
 
 /// The protocol that a connection is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,7 +37,7 @@ pub(super) struct Dialer {
 /// A connection on which no HTTP was sent yet.
 pub(super) struct Dialed {
     pub(super) stream: MaybeHttpsStream<TokioIo<OriginConnection>>,
-    /// The narrowest reach that includes the server's address. Each response has it as an extension.
+    /// The narrowest reach that includes the server's address.
     pub(super) reach: Reach,
 }
 
@@ -63,32 +47,6 @@ pub(super) struct SendError {
     pub(super) reason: Arc<dyn Error + Send + Sync>,
     /// Whether the origin cannot have got any of the request.
     pub(super) is_unsent: bool,
-}
-
-impl OriginServer {
-    pub(super) fn of<B>(request: &Request<B>) -> Self {
-        Self {
-            scheme: request.uri().scheme().cloned(),
-            authority: request.uri().authority().cloned(),
-            socket: request.extensions().get().cloned(),
-            mode: ProxyMode::Tunnel,
-        }
-    }
-
-    /// Returns the value for `Host` if the zone chooses none.
-    pub(super) fn host(&self) -> HeaderValue {
-        let usual = if self.is_https() { 443 } else { 80 };
-        let port = self.authority.as_ref().and_then(Authority::port_u16).filter(|port| *port != usual);
-        let mut host = self.authority.as_ref().map_or("", Authority::host).to_owned();
-        if let Some(port) = port {
-            host.extend([":", itoa::Buffer::new().format(port)]);
-        }
-        fields::value(host)
-    }
-
-    fn is_https(&self) -> bool {
-        self.scheme == Some(Scheme::HTTPS)
-    }
 }
 
 impl Dialer {
@@ -116,27 +74,23 @@ impl Dialer {
     }
 
     /// Opens a connection. Cancel safe.
-    pub(super) async fn dial(&self, server: &OriginServer) -> Result<Dialed, SendError> {
+    pub(super) async fn dial(&self, server: &OriginServer, mode: ProxyMode) -> Result<Dialed, SendError> {
         let stream = if let Some(UnixSocket(path)) = &server.socket {
             let connection = connect_unix(path, self.plain.reach).await.map_err(SendError::unsent)?;
             MaybeHttpsStream::Http(TokioIo::new(connection))
         } else {
-            let mut url = Parts::default();
-            url.scheme.clone_from(&server.scheme);
-            url.authority.clone_from(&server.authority);
-            url.path_and_query = Some(PathAndQuery::from_static("/"));
-            let url = Uri::from_parts(url).map_err(SendError::unsent)?;
-            let stream = match server.mode {
+            let url = server.url_of("/").map_err(SendError::unsent)?;
+            let stream = match mode {
                 // Boxed, because the compiler cannot prove otherwise that the future is `Send`.
                 ProxyMode::Tunnel => FutureExt::boxed(self.connector.clone().oneshot(url)).await,
                 ProxyMode::Forward => {
-                    self.plain.clone().connect(url, server.mode).boxed().await.map(MaybeHttpsStream::Http)
+                    self.plain.clone().connect(url, mode).boxed().await.map(MaybeHttpsStream::Http)
                 }
             };
             stream.map_err(SendError::unsent)?
         };
         let connected = stream.connected();
-        if self.protocol == HttpVersion::Http2 && server.is_https() && !connected.is_negotiated_h2() {
+        if self.protocol == HttpVersion::Http2 && server.is_https && !connected.is_negotiated_h2() {
             return Err(SendError::unsent(io::Error::other("the origin does not offer HTTP/2")));
         }
         let mut extras = Extensions::new();
@@ -153,7 +107,7 @@ impl SendError {
     }
 
     /// Returns the error for a request that the origin may have got.
-    pub(super) fn sent(reason: hyper::Error) -> Self {
-        Self { reason: Arc::new(reason), is_unsent: false }
+    pub(super) fn sent(reason: impl Into<BoxError>) -> Self {
+        Self { is_unsent: false, ..Self::unsent(reason) }
     }
 }

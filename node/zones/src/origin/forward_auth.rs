@@ -6,17 +6,18 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pop_config::AUTH_AT_HOLDER;
-use pop_server::Declined;
 use pop_server::hosts::Body;
+use pop_server::{Declined, RequestFacts};
 use pop_web_rules::SpelledPath;
 
 use super::connection::Reach;
-use super::exchange::{RequestBody, exchange};
+use super::exchange::exchange_at_url;
 use super::pool::PoolKey;
-use super::{OriginClient, clean, set_client_address};
+use super::{OriginClient, RequestBody, clean, set_client_address};
 use crate::access::{is_identity_for, remove_identity};
 use crate::failure::Failure;
 use crate::request::ZoneRequest;
+use crate::request::head::Head;
 use crate::rules::fields;
 
 /// The time for the whole answer.
@@ -71,6 +72,7 @@ impl OriginClient {
         if let Some(value) = authorization {
             request.headers.insert(header::AUTHORIZATION, value);
         }
+        request.facts = RequestFacts::of(&request.headers);
         Ok(AuthVerdict::Admitted(cookies))
     }
 
@@ -89,20 +91,20 @@ impl OriginClient {
             headers
                 .insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|error| error.to_string())?);
         }
-        if let Some(name) = &request.zone.client_address_header {
-            set_client_address(headers, name);
-        }
+        let mut lines = Head::of(&head);
+        set_client_address(&request.zone, &mut lines);
+        let head = lines.to_request(head.uri().clone());
         let client = self
             .client(PoolKey::plain(Reach::of(&request.zone)))
             .await
             .map_err(|failure| failure.to_string())?;
-        let answer =
-            exchange(&client, || head.clone(), &RequestBody::new(Body::empty()), true, TIMEOUT).await;
-        let (parts, body) = answer.map_err(|error| error.message)?.into_parts();
+        let answer = exchange_at_url(&client, &head, &RequestBody::default(), true, TIMEOUT).await;
+        let (mut parts, body) = answer.map_err(|error| error.message)?.into_parts();
         let body = Limited::new(body, MAX_BODY).collect().await.map_err(|error| error.to_string())?;
         let mut response = Response::new(body.to_bytes());
         *response.status_mut() = parts.status;
-        *response.headers_mut() = clean(parts.status, parts.headers);
+        clean(parts.status, &mut parts.headers);
+        *response.headers_mut() = parts.headers;
         Ok(response)
     }
 }

@@ -1,318 +1,282 @@
-//! HTTP/1.1 connections to origins, and those among them that wait for a request.
+//! The client for HTTP/1.1. The task of a request writes it and reads its response, so no other task wakes up for either.
+//!
+//! A connection gets a further request only if both messages have ended exactly, and no byte is left over.
 
-use std::collections::VecDeque;
-use std::error::Error as _;
+pub(super) mod connection;
+pub(super) mod idle;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::pin::Pin;
+use std::sync::Weak;
+use std::task::{Context, Poll, ready};
 
-use http::uri::PathAndQuery;
-use http::{HeaderMap, Request, Response, header};
-use http_body_util::BodyExt;
-use hyper::body::{Body as _, Incoming};
-use hyper::client::conn::TrySendError;
-use hyper::client::conn::http1::{Builder, SendRequest};
-use hyper_rustls::MaybeHttpsStream;
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
+use bytes::Bytes;
+use http::{HeaderMap, Method, Response, StatusCode, header};
+use http_body_util::StreamBody;
+use hyper::body::{Body as HttpBody, Frame};
 use pop_server::hosts::Body;
-use tokio::runtime::{self, Handle};
-use tokio::time::{Instant, sleep};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 use tower::BoxError;
 
-use super::connection::Reach;
-use super::dialer::{Dialed, Dialer, OriginServer, SendError};
-use super::head_repair::{HeadExpectation, HeadRepair};
-use super::short_reads::{MAX_BUFFER, ShortReads};
+use self::connection::{Http1Connection, IDLE_TIMEOUT};
+use self::idle::IdleConnections;
+use self::wire::WireError;
+use self::wire::body_decoder::{BodyDecoder, Decoded};
+use self::wire::request::RequestEncoder;
+use self::wire::response::{HeadParser, ResponseHead};
+use super::request::OriginRequest;
+use super::request_body::RequestBody;
 use crate::failure::{OpenEnd, UnconfirmedEnd};
-use crate::key::FastMap;
-use crate::rules::fields;
 
-/// How long an unused connection is kept.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long before the end of an announced timeout a connection gets its last request, which needs time to arrive.
-const MARGIN: Duration = Duration::from_secs(1);
-/// How long a connection is taken to stay open if the origin announces no timeout. gunicorn closes one after 2 s.
-const JUST_USED: Duration = Duration::from_secs(1);
-/// How long an unused connection must stay open to show that its origin keeps connections. uWSGI closes each one without
-/// notice, once the application has cleaned up.
-const PERSISTENCE_TIME: Duration = Duration::from_secs(3);
-/// How often expired connections are closed.
-const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
-/// The number of header lines of a response.
-const MAX_HEADERS: usize = 1000;
-
-/// The head of the response to a request, or the error with the request if none of it was written.
-pub(super) type SendResult = Result<Response<Incoming>, TrySendError<Request<Body>>>;
-
-/// An open connection. Dropping it closes the connection after its response.
-pub(super) struct Http1Connection {
-    pub(super) sender: SendRequest<Body>,
-    /// The runtime of its task. A request on another one wakes a further thread, each way.
-    home: runtime::Id,
-    reach: Reach,
-    has_tls: bool,
-    expectation: HeadExpectation,
-    /// When the last response began. The origin's timer can start then, long before a slow client has read the body.
-    answered: Instant,
-    /// The timeout in `Keep-Alive` of the last response.
-    announced: Option<Duration>,
-    /// Whether the origin has said that it keeps the connection, or has taken a second request on it.
-    is_persistent: bool,
+/// The place of a connection after its response.
+pub(super) enum Keeper {
+    Shared(Weak<IdleConnections>),
+    Login(oneshot::Sender<Box<Http1Connection>>),
+    /// It is closed.
+    Nobody,
 }
 
-/// The connections that all clients share, between their requests.
-pub(super) struct IdleConnections {
-    /// The number of connections for each server. A further one closes the oldest.
-    limit: usize,
-    state: Mutex<IdleState>,
+/// A request and its response on one connection.
+pub(super) struct Transfer {
+    connection: Box<Http1Connection>,
+    encoder: RequestEncoder,
+    body: RequestBody,
+    /// The part of the last frame of `body` that is not in the output yet.
+    pending: Bytes,
+    /// Whether the whole request is written.
+    is_sent: bool,
+    decoder: BodyDecoder,
+    keeper: Keeper,
 }
 
-#[derive(Default)]
-struct IdleState {
-    /// The connections with the ends of their last responses, the oldest first.
-    by_server: FastMap<OriginServer, VecDeque<(Http1Connection, Instant)>>,
-    has_expiry_task: bool,
-}
+/// The body of a response. Its end frees the connection, and dropping it earlier closes that.
+struct ResponseBody(Option<Transfer>);
 
-impl Http1Connection {
-    /// Opens a connection, and sends its first request. If the future is dropped, the connection is closed.
-    pub(super) async fn open(
-        dialer: &Dialer,
-        server: &OriginServer,
-        request: Request<Body>,
+impl Transfer {
+    /// Prepares a request on a connection.
+    pub(super) fn new(
+        mut connection: Box<Http1Connection>,
+        request: &OriginRequest<'_>,
+        body: &RequestBody,
         has_title_case: bool,
-    ) -> Result<(Self, SendResult), SendError> {
-        // Boxed, so that a request that waits for its response does not keep the memory of the handshake.
-        let Dialed { stream, reach } = Box::pin(dialer.dial(server)).await?;
-        let has_tls = matches!(stream, MaybeHttpsStream::Https(_));
-        let expectation = HeadExpectation::default();
-        expectation.set_for(&request);
-        let stream = HeadRepair::new(TokioIo::new(stream), expectation.clone());
-        let stream = TokioIo::new(ShortReads::new(stream, dialer.buffer_size));
-        let (mut sender, driver) = Builder::new()
-            .max_buf_size(MAX_BUFFER)
-            .max_headers(MAX_HEADERS)
-            .title_case_headers(has_title_case)
-            // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
-            .allow_spaces_after_header_name_in_responses(true)
-            .allow_obsolete_multiline_headers_in_responses(true)
-            .handshake(stream)
-            .await
-            .map_err(SendError::unsent)?;
-        // The connection gets a task only if it outlasts the head. Each change of tasks can wake a thread, which an origin
-        // that closes after each response, like gunicorn, would cost on every request.
-        let mut driver = Box::pin(driver.with_upgrades());
-        let result = {
-            let mut head = pin!(sender.try_send_request(request));
+        keeper: Keeper,
+    ) -> Self {
+        let OriginRequest { head, server, target, .. } = request;
+        let output = &mut connection.output;
+        let mut encoder = RequestEncoder::begin(output, &head.method, target, has_title_case);
+        let host = header::HOST;
+        let own_host = head.get(&host).is_none().then_some((&host, &server.host));
+        encoder.headers(output, own_host.into_iter().chain(head.lines()), !body.is_end_stream());
+        let decoder = BodyDecoder::Ended;
+        Self {
+            connection,
+            encoder,
+            body: body.clone(),
+            pending: Bytes::new(),
+            is_sent: false,
+            decoder,
+            keeper,
+        }
+    }
+
+    /// Sends the request, and returns the final response. If the future is dropped, the connection is closed.
+    pub(super) async fn run(
+        mut self,
+        request: &OriginRequest<'_>,
+        on_interim: &(dyn Fn() + Sync),
+    ) -> Result<Response<Body>, BoxError> {
+        let mut parser = HeadParser::new(request.head.method == Method::HEAD, request.is_for_client);
+        let head = poll_fn(|context| self.poll_head(context, &mut parser, on_interim)).await?;
+        self.connection.on_response(&head);
+        let mut response = Response::new(());
+        *response.status_mut() = head.status;
+        *response.headers_mut() = head.headers;
+        if head.status == StatusCode::SWITCHING_PROTOCOLS {
+            poll_fn(|context| self.poll_send(context)).await?;
+            response.extensions_mut().insert(self.connection.into_socket());
+            return Ok(response.map(|()| Body::empty()));
+        }
+        if !request.is_for_client {
+            response.extensions_mut().insert(self.connection.reach);
+        }
+        if head.body == BodyDecoder::UntilClose && self.connection.has_tls() {
+            response.extensions_mut().insert(OpenEnd);
+        }
+        self.decoder = head.body;
+        // An origin that answers early may take the rest of the upload for further requests. A login has no other connection.
+        if !head.keeps_alive || (!self.is_sent && matches!(self.keeper, Keeper::Shared(_))) {
+            self.keeper = Keeper::Nobody;
+        }
+        Ok(response.map(|()| self.into_body()))
+    }
+
+    fn poll_head(
+        &mut self,
+        context: &mut Context<'_>,
+        parser: &mut HeadParser,
+        on_interim: &dyn Fn(),
+    ) -> Poll<Result<ResponseHead, BoxError>> {
+        let _ = self.poll_send(context)?;
+        loop {
+            let parsed = if self.connection.input.is_empty() {
+                None
+            } else {
+                parser.parse(&mut self.connection.input)?
+            };
+            match parsed {
+                Some(head) if head.is_interim() => on_interim(),
+                Some(head) => return Poll::Ready(Ok(head)),
+                None if ready!(self.connection.poll_read(context))? > 0 => {}
+                None => return Poll::Ready(Err(WireError::Closed.into())),
+            }
+        }
+    }
+
+    /// Writes the request. The frames of its body that are ready go into one write.
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        while !self.is_sent {
+            let is_waiting = self.connection.takes_output() && self.fill_output(context)?.is_pending();
+            ready!(self.connection.poll_write(context))?;
+            if is_waiting {
+                return Poll::Pending;
+            }
+            self.is_sent = self.encoder.is_ended();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Adds the body to the output, until that is full or the body has ended.
+    fn fill_output(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        let Http1Connection { output, buffer_size, .. } = &mut *self.connection;
+        while !self.encoder.is_ended() && output.len() < *buffer_size {
+            if self.pending.is_empty() {
+                match ready!(Pin::new(&mut self.body).poll_frame(context)).transpose()?.map(Frame::into_data)
+                {
+                    Some(Ok(data)) => self.pending = data,
+                    Some(Err(frame)) => {
+                        self.encoder.end(output, &frame.into_trailers().unwrap_or_default())?
+                    }
+                    None => self.encoder.end(output, &HeaderMap::new())?,
+                }
+            }
+            if !self.pending.is_empty() {
+                self.encoder.data(output, &self.pending.split_to(self.pending.len().min(*buffer_size)))?;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Returns the next frame of the response, and goes on with the request.
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, BoxError>> {
+        let _ = self.poll_send(context)?;
+        loop {
+            match self.decoder.decode(&mut self.connection.input)? {
+                Some(Decoded::Data(data)) => return Poll::Ready(Ok(Some(Frame::data(data)))),
+                Some(Decoded::Trailers(trailers)) => return Poll::Ready(Ok(Some(Frame::trailers(trailers)))),
+                Some(Decoded::End) => return Poll::Ready(Ok(None)),
+                None => {}
+            }
+            match ready!(self.connection.poll_read(context)) {
+                Ok(0) => self.decoder.on_close()?,
+                Ok(_) => {}
+                // Only TLS can call the end of a connection unexpected.
+                Err(error)
+                    if error.kind() == io::ErrorKind::UnexpectedEof
+                        && self.decoder == BodyDecoder::UntilClose =>
+                {
+                    return Poll::Ready(Err(UnconfirmedEnd.into()));
+                }
+                Err(error) => return Poll::Ready(Err(error.into())),
+            }
+        }
+    }
+
+    fn into_body(self) -> Body {
+        let is_empty = self.decoder == BodyDecoder::Ended;
+        if !self.is_sent {
+            let (sender, mut frames) = mpsc::channel(1);
+            // The task ends with the response, whose reader has the deadline, or soon after it.
+            tokio::spawn(self.run_in_both_directions(sender));
+            let frames = futures::stream::poll_fn(move |context| frames.poll_recv(context));
+            return if is_empty { Body::empty() } else { Body::new(StreamBody::new(frames)) };
+        }
+        if is_empty {
+            self.release();
+            return Body::empty();
+        }
+        Body::new(ResponseBody(Some(self)))
+    }
+
+    /// Goes on with an upload whose response has begun. Its client may read nothing before it has written all.
+    async fn run_in_both_directions(mut self, frames: mpsc::Sender<Result<Frame<Bytes>, BoxError>>) {
+        while self.decoder != BodyDecoder::Ended {
+            let room = tokio::select! {
+                biased;
+                room = frames.reserve() => room,
+                Err(error) = poll_fn(|context| self.poll_send(context)) => {
+                    return drop(frames.send(Err(error)).await);
+                }
+            };
+            let Ok(room) = room else { return };
             tokio::select! {
                 biased;
-                _ = &mut driver => {
-                    // This fails a request that the connection has not taken.
-                    drop(driver);
-                    head.await
-                }
-                result = &mut head => {
-                    // The task ends with the connection.
-                    tokio::spawn(driver);
-                    result
-                }
+                frame = poll_fn(|context| self.poll_frame(context)) => match frame {
+                    Ok(Some(frame)) => room.send(Ok(frame)),
+                    Ok(None) => {}
+                    Err(error) => return room.send(Err(error)),
+                },
+                () = frames.closed() => return,
             }
-        };
-        let answered = Instant::now();
-        let home = Handle::current().id();
-        let connection = Self {
-            sender,
-            home,
-            reach,
-            has_tls,
-            expectation,
-            answered,
-            announced: None,
-            is_persistent: false,
-        };
-        Ok((connection, result))
-    }
-
-    /// Sends a further request.
-    pub(super) fn send(&mut self, request: Request<Body>) -> impl Future<Output = SendResult> + use<> {
-        if self.sender.is_ready() {
-            self.expectation.set_for(&request);
         }
-        // Without a response, the connection is dropped.
-        self.is_persistent = true;
-        self.sender.try_send_request(request)
-    }
-
-    /// Notes the head of a response, and returns the response with its [`Reach`].
-    pub(super) fn on_response(&mut self, mut response: Response<Incoming>) -> Response<Body> {
-        self.answered = Instant::now();
-        self.announced = announced_timeout(response.headers());
-        self.is_persistent |= self.announced.is_some()
-            || fields::items(response.headers(), header::CONNECTION)
-                .any(|item| item.eq_ignore_ascii_case(b"keep-alive"));
-        response.extensions_mut().insert(self.reach);
-        let is_delimited = [header::CONTENT_LENGTH, header::TRANSFER_ENCODING]
-            .iter()
-            .any(|name| response.headers().contains_key(name));
-        if is_delimited || !self.has_tls || response.body().is_end_stream() {
-            return response.map(Body::new);
-        }
-        response.extensions_mut().insert(OpenEnd);
-        response.map(|body| Body::new(body.map_err(mark_unconfirmed_end)))
-    }
-
-    /// Returns how long the connection may stay unused.
-    pub(super) fn idle_timeout(&self) -> Duration {
-        usable_time(self.announced, true)
-    }
-
-    fn shows_persistence(&self, idle_since: Instant, now: Instant) -> bool {
-        !self.sender.is_closed() && (self.is_persistent || now >= idle_since + PERSISTENCE_TIME)
-    }
-
-    fn has_expired(&self, idle_since: Instant, now: Instant) -> bool {
-        self.sender.is_closed() || now >= idle_since + self.idle_timeout()
-    }
-}
-
-impl IdleConnections {
-    pub(super) fn new(limit: usize) -> Self {
-        Self { limit, state: Mutex::default() }
-    }
-
-    /// Returns the newest connection to a server that is fit for a request, if possible one of this thread. A request that cannot be repeated gets only
-    /// one that the origin is not about to close.
-    pub(super) fn take(&self, server: &OriginServer, may_repeat: bool) -> Option<Http1Connection> {
-        let now = Instant::now();
-        let home = Handle::current().id();
-        let mut state = self.state.lock();
-        let idle = state.by_server.get_mut(server)?;
-        let is_fit = |(connection, since): &(Http1Connection, Instant)| {
-            !connection.has_expired(*since, now)
-                && (may_repeat || now < connection.answered + usable_time(connection.announced, false))
-        };
-        let own = idle.iter().rposition(|one| one.0.home == home && is_fit(one));
-        let index = own.or_else(|| idle.iter().rposition(is_fit))?;
-        if may_repeat || idle.iter().any(|(connection, since)| connection.shows_persistence(*since, now)) {
-            return idle.remove(index).map(|(connection, _)| connection);
-        }
-        // The caller's new connection replaces this one, so that they do not pile up. The oldest stays to show persistence.
-        if index > 0 {
-            idle.remove(index);
-        }
-        None
-    }
-
-    /// Keeps a connection from the end of its response on.
-    pub(super) fn keep(self: &Arc<Self>, server: OriginServer, mut connection: Http1Connection) {
-        if connection.sender.is_closed() {
-            return;
-        }
-        if connection.sender.is_ready() {
-            self.insert(server, connection);
-            return;
-        }
-        let idle = Arc::downgrade(self);
-        // The task ends with the response, whose reader has the deadline.
-        tokio::spawn(async move {
-            if connection.sender.ready().await.is_ok()
-                && let Some(idle) = idle.upgrade()
-            {
-                idle.insert(server, connection);
-            }
+        drop(frames);
+        let rest = poll_fn(|context| match self.poll_send(context) {
+            Poll::Ready(sent) => Poll::Ready(sent.is_ok()),
+            Poll::Pending => self.connection.poll_read(context).map(|_| false),
         });
-    }
-
-    fn insert(self: &Arc<Self>, server: OriginServer, connection: Http1Connection) {
-        let mut state = self.state.lock();
-        let idle = state.by_server.entry(server).or_default();
-        idle.push_back((connection, Instant::now()));
-        if idle.len() > self.limit {
-            idle.pop_front();
-        }
-        if !std::mem::replace(&mut state.has_expiry_task, true) {
-            tokio::spawn(expire(Arc::downgrade(self)));
+        if timeout(IDLE_TIMEOUT, rest).await == Ok(true) {
+            self.release();
         }
     }
 
-    /// Closes the connections that have expired, and returns whether any are left.
-    fn close_expired(&self) -> bool {
-        let now = Instant::now();
-        let mut state = self.state.lock();
-        state.by_server.retain(|_, idle| {
-            idle.retain(|(connection, since)| !connection.has_expired(*since, now));
-            !idle.is_empty()
-        });
-        state.has_expiry_task = !state.by_server.is_empty();
-        state.has_expiry_task
-    }
-}
-
-/// Moves the host of a request from its URL to `Host`, unless it has that header (RFC 9112 §3.2.1).
-pub(super) fn to_origin_form(mut request: Request<Body>, server: &OriginServer) -> Request<Body> {
-    request.headers_mut().entry(header::HOST).or_insert_with(|| server.host());
-    let target = request.uri().path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
-    *request.uri_mut() = target.into();
-    request
-}
-
-/// Closes expired connections until none is left, or the pool is dropped.
-async fn expire(idle: Weak<IdleConnections>) {
-    loop {
-        sleep(EXPIRY_PERIOD).await;
-        if !idle.upgrade().is_some_and(|idle| idle.close_expired()) {
+    /// Gives the connection to its keeper, after the ends of both messages.
+    fn release(self) {
+        let Self { mut connection, keeper, .. } = self;
+        if !connection.input.is_empty() {
             return;
         }
-    }
-}
-
-/// Returns the error of a body that ends with its connection. Only TLS can call that end unexpected.
-fn mark_unconfirmed_end(error: hyper::Error) -> BoxError {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
-    if cause.is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof) {
-        UnconfirmedEnd.into()
-    } else {
-        error.into()
-    }
-}
-
-fn announced_timeout(headers: &HeaderMap) -> Option<Duration> {
-    fields::items(headers, "keep-alive").find_map(|item| {
-        let (name, seconds) = std::str::from_utf8(item).ok()?.split_once('=')?;
-        let seconds = fields::number(seconds.trim().trim_matches('"').as_bytes())?;
-        name.trim().eq_ignore_ascii_case("timeout").then_some(Duration::from_secs(seconds))
-    })
-}
-
-/// Returns how long after a response its connection gets further requests.
-fn usable_time(announced: Option<Duration>, may_repeat: bool) -> Duration {
-    match announced {
-        Some(timeout) => timeout.saturating_sub(MARGIN).min(IDLE_TIMEOUT),
-        None if may_repeat => IDLE_TIMEOUT,
-        None => JUST_USED,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_connection_is_used_until_a_second_before_its_announced_timeout() {
-        for (value, for_read, for_change) in [
-            ("timeout=5", 4, 4),
-            ("max=100, Timeout = \"3\"", 2, 2),
-            ("timeout=0", 0, 0),
-            ("timeout=99999999999999999999999", 30, 30),
-            ("timeout=-1", 30, 1),
-            ("max=5", 30, 1),
-        ] {
-            let mut headers = HeaderMap::new();
-            headers.insert("keep-alive", value.parse().unwrap());
-            let seconds = |may_repeat| usable_time(announced_timeout(&headers), may_repeat).as_secs();
-            assert_eq!([seconds(true), seconds(false)], [for_read, for_change], "{value}");
+        connection.shrink();
+        match keeper {
+            Keeper::Shared(idle) => _ = idle.upgrade().map(|idle| idle.insert(connection)),
+            Keeper::Login(login) => drop(login.send(connection)),
+            Keeper::Nobody => {}
         }
+    }
+}
+
+impl HttpBody for ResponseBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let Some(transfer) = &mut self.0 else { return Poll::Ready(None) };
+        let frame = ready!(transfer.poll_frame(context));
+        if frame.is_err() {
+            self.0 = None;
+        } else if let Some(ended) = self.0.take_if(|transfer| transfer.decoder == BodyDecoder::Ended) {
+            ended.release();
+        }
+        Poll::Ready(frame.transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_none()
     }
 }

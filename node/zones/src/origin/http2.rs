@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared};
+use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderValue, Request, Response, Uri, Version, header};
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -20,10 +21,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use super::connection::{CONNECT_TIMEOUT, Reach};
-use super::dialer::{Dialed, Dialer, OriginServer, SendError};
-use super::http1::IDLE_TIMEOUT;
+use super::connector::ProxyMode;
+use super::dialer::{Dialed, Dialer, SendError};
+use super::http1::connection::IDLE_TIMEOUT;
 use super::replay::Replay;
+use super::request::OriginRequest;
+use super::request_body::RequestBody;
 use crate::rules::fields;
+use crate::zone::server::OriginServer;
 
 /// The number of streams of a connection, unless the origin allows fewer. A further one opens another connection.
 const MAX_STREAMS: u16 = 100;
@@ -79,17 +84,20 @@ impl Http2Connections {
     }
 
     /// Sends a request. If the future is dropped, the stream is reset.
-    pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
-        let server = OriginServer::of(&request);
-        let (head, body) = to_http2(request, &server)?.into_parts();
-        let replay = Replay::new(body);
+    pub(super) async fn send(
+        &self,
+        request: &OriginRequest<'_>,
+        body: &RequestBody,
+    ) -> Result<Response<Body>, SendError> {
+        let head = to_http2(request)?;
+        let replay = Replay::new(Body::new(body.clone()));
         let mut failure = closed();
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 sleep(RETRY_PAUSE * attempt).await;
             }
             let Some(body) = replay.attempt() else { break };
-            let acquired = self.acquire(&server).await;
+            let acquired = self.acquire(request.server).await;
             let Some((mut connection, permit)) = acquired.map_err(|error| unless_read(error, &replay))?
             else {
                 continue;
@@ -97,8 +105,8 @@ impl Http2Connections {
             // A stream is open until both of its bodies have ended.
             let permit = Arc::new(permit);
             let body = Body::new(GuardedBody::new(body, Arc::clone(&permit)));
-            let request = Request::from_parts(head.clone(), body);
-            let mut error = match connection.sender.try_send_request(request).await {
+            let sent = connection.sender.try_send_request(Request::from_parts(head.clone(), body));
+            let mut error = match sent.await {
                 Ok(mut response) => {
                     *response.version_mut() = Version::HTTP_11;
                     response.extensions_mut().insert(connection.reach);
@@ -181,7 +189,7 @@ impl Http2Connection {
     /// Opens a connection, and waits for the origin's limit of streams. Otherwise, a request beyond a low limit would be
     /// refused, or would wait for a stream that never ends.
     async fn open(dialer: &Dialer, server: &OriginServer) -> Result<Self, SendError> {
-        let Dialed { stream, reach } = dialer.dial(server).await?;
+        let Dialed { stream, reach } = dialer.dial(server, ProxyMode::Tunnel).await?;
         let window =
             u32::try_from(WINDOW_BUFFERS * dialer.buffer_size).unwrap_or(u32::MAX).min(STREAM_WINDOW);
         let lock = TaskLock::default();
@@ -260,18 +268,18 @@ fn closed() -> SendError {
 }
 
 /// Moves `Host` to `:authority`, and removes the headers that HTTP/2 forbids (RFC 9113 §8.2.2 and §8.3.1).
-fn to_http2(request: Request<Body>, server: &OriginServer) -> Result<Request<Body>, SendError> {
-    let (mut head, body) = request.into_parts();
-    let host = head.headers.remove(header::HOST).unwrap_or_else(|| server.host());
+fn to_http2(request: &OriginRequest<'_>) -> Result<Parts, SendError> {
+    let (mut head, ()) = request.head.to_request(request.url().map_err(SendError::unsent)?).into_parts();
+    let host = head.headers.remove(header::HOST).unwrap_or_else(|| request.server.host.clone());
     let mut url = head.uri.into_parts();
     url.authority = Some(Authority::try_from(host.as_bytes()).map_err(SendError::unsent)?);
     head.uri = Uri::from_parts(url).map_err(SendError::unsent)?;
     head.version = Version::HTTP_2;
     let takes_trailers =
         fields::items(&head.headers, header::TE).any(|item| item.eq_ignore_ascii_case(b"trailers"));
-    fields::remove_hop_by_hop_except(&mut head.headers, &[header::TRAILER], |_| false);
+    fields::remove_hop_by_hop_except(&mut head.headers, &[header::TRAILER], |_, _| false);
     if takes_trailers {
         head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
-    Ok(Request::from_parts(head, body))
+    Ok(head)
 }

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response, header};
+use http::{HeaderValue, Response, header};
+use hyper_util::client::proxy::matcher::Intercept;
 use parking_lot::Mutex;
 use pop_server::hosts::Body;
 use rustls::ClientConfig;
@@ -14,12 +15,17 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::Reach;
 use super::connector::{Connector, ProxyMode};
-use super::dialer::{Dialer, HttpVersion, OriginServer, SendError};
-use super::http1::{Http1Connection, IdleConnections, to_origin_form};
+use super::dialer::{Dialer, HttpVersion, SendError};
+use super::http1::connection::Http1Connection;
+use super::http1::idle::IdleConnections;
+use super::http1::{Keeper, Transfer};
 use super::http2::Http2Connections;
+use super::request::OriginRequest;
+use super::request_body::RequestBody;
 use crate::access::login;
 use crate::access::login::{Login, LoginId};
 use crate::limits::fair_limiter::FairLimiter;
+use crate::zone::server::OriginServer;
 use crate::zone::{ActiveZone, OriginHost};
 
 /// How long a request waits for the previous response on the connection of its login. With HTTP/2, that may not end soon.
@@ -47,8 +53,19 @@ pub(crate) struct ConnectionPool {
     /// It offers the protocol of ordinary requests, because a server for HTTP/2 may refuse any other.
     probe_dialer: Dialer,
     idle: Arc<IdleConnections>,
+    /// Those to a proxy that forwards each request.
+    idle_at_proxy: Arc<IdleConnections>,
     http2: Option<Http2Connections>,
     logins: Arc<LoginConnections>,
+}
+
+/// A request that needs a connection for HTTP/1.1.
+struct Sending<'a> {
+    pool: &'a ConnectionPool,
+    request: OriginRequest<'a>,
+    body: &'a RequestBody,
+    may_repeat: bool,
+    on_interim: &'a (dyn Fn() + Sync),
 }
 
 /// The connections of all logins between their requests. They outlive the pools.
@@ -64,7 +81,7 @@ struct KeptConnection {
     pool: PoolKey,
     since: Instant,
     wanted: oneshot::Sender<()>,
-    task: JoinHandle<Option<Http1Connection>>,
+    task: JoinHandle<Option<Box<Http1Connection>>>,
 }
 
 impl PoolKey {
@@ -110,105 +127,111 @@ impl ConnectionPool {
         let dialer = dial(HttpVersion::Http1);
         let http2 = key.is_http2.then(|| Http2Connections::new(dial(HttpVersion::Http2)));
         let probe_dialer = if key.is_http2 { dial(HttpVersion::Http2) } else { dialer.clone() };
-        Self { key, dialer, probe_dialer, idle: Arc::new(IdleConnections::new(max_idle)), http2, logins }
+        let [idle, idle_at_proxy] = [max_idle; 2].map(IdleConnections::new);
+        Self { key, dialer, probe_dialer, idle, idle_at_proxy, http2, logins }
     }
 
-    /// Returns the server of a request. A proxy that forwards it would replace its `Host`, and share its connection.
-    fn server_of<B>(&self, request: &Request<B>) -> OriginServer {
-        let mut server = OriginServer::of(request);
-        let headers = request.headers();
-        if self.dialer.plain.proxies.find(request.uri()).is_some()
-            && request.uri().scheme_str() == Some("http")
+    /// Returns the proxy that gets a request by its full URL. It would replace its `Host`, and share its connection.
+    fn forwarding_proxy(&self, request: &OriginRequest<'_>) -> Option<Intercept> {
+        let proxies = &self.dialer.plain.proxies;
+        let is_plain = proxies.has_any()
+            && !request.server.is_https
             && !self.key.is_http2
-            && !headers.contains_key(header::HOST)
-            && !headers.contains_key(header::UPGRADE)
-            && request.extensions().get::<Login>().is_none()
-            && !login::has_credential(headers)
-        {
-            server.mode = ProxyMode::Forward;
-        }
-        server
-    }
-
-    fn for_proxy(&self, mut request: Request<Body>, server: &OriginServer) -> Request<Body> {
-        let login =
-            self.dialer.plain.proxies.find(request.uri()).and_then(|proxy| proxy.basic_auth().cloned());
-        let headers = request.headers_mut();
-        headers.insert(header::HOST, server.host());
-        headers.extend(login.map(|login| (header::PROXY_AUTHORIZATION, login)));
-        // No purge reaches the cache of the proxy.
-        headers.append(header::CACHE_CONTROL, http::HeaderValue::from_static("no-cache"));
-        request
+            && [header::HOST, header::UPGRADE].iter().all(|name| request.head.get(name).is_none())
+            && is_shared(request);
+        is_plain.then(|| proxies.find(&request.url().ok()?))?
     }
 
     /// Opens a connection to the server of a request, with its TLS handshake, and closes it. Cancel safe.
-    pub(super) async fn test_connection(&self, request: &Request<()>) -> Result<(), SendError> {
-        let server = self.server_of(request);
-        self.probe_dialer.dial(&server).await.map(drop)
+    pub(super) async fn test_connection(&self, request: &OriginRequest<'_>) -> Result<(), SendError> {
+        let mode = self.forwarding_proxy(request).map_or(ProxyMode::Tunnel, |_| ProxyMode::Forward);
+        self.probe_dialer.dial(request.server, mode).await.map(drop)
     }
 
-    /// Sends a request, on a further connection if a kept one has closed before it was written. One that can log in a
-    /// connection but belongs to no [`Login`] gets a connection for this one use. If the future is dropped, the connection
-    /// is closed, or with HTTP/2 the stream.
+    /// Sends a request. One that can log in a connection but belongs to no [`Login`] gets a connection for this one use. If
+    /// the future is dropped, the connection is closed, or with HTTP/2 the stream.
     pub(super) async fn send(
         &self,
-        request: Request<Body>,
+        request: &OriginRequest<'_>,
+        body: &RequestBody,
         may_repeat: bool,
+        on_interim: &(dyn Fn() + Sync),
     ) -> Result<Response<Body>, SendError> {
-        let login = request.extensions().get::<Login>().cloned();
-        let is_shared = login.is_none() && !login::has_credential(request.headers());
-        let is_upgrade = request.headers().contains_key(header::UPGRADE);
-        if let Some(http2) = self.http2.as_ref().filter(|_| is_shared && !is_upgrade) {
-            return Box::pin(http2.send(request)).await;
+        let sending = Sending { pool: self, request: *request, body, may_repeat, on_interim };
+        if !is_shared(request) {
+            return Box::pin(sending.on_own_connection()).await;
         }
-        let server = self.server_of(&request);
-        let mut request = match server.mode {
-            ProxyMode::Tunnel => to_origin_form(request, &server),
-            ProxyMode::Forward => self.for_proxy(request, &server),
+        if let Some(http2) = self.http2.as_ref().filter(|_| request.head.get(&header::UPGRADE).is_none()) {
+            return Box::pin(http2.send(request, body)).await;
+        }
+        if let Some(proxy) = self.forwarding_proxy(request) {
+            return Box::pin(sending.through(proxy)).await;
+        }
+        sending.on_shared_connection(&self.idle, ProxyMode::Tunnel).await
+    }
+}
+
+impl Sending<'_> {
+    async fn on_shared_connection(
+        &self,
+        idle: &Arc<IdleConnections>,
+        mode: ProxyMode,
+    ) -> Result<Response<Body>, SendError> {
+        let kept = idle.take(self.request.server, self.may_repeat);
+        self.run(kept, mode, Keeper::Shared(Arc::downgrade(idle))).await
+    }
+
+    async fn on_own_connection(&self) -> Result<Response<Body>, SendError> {
+        let ConnectionPool { logins, key, .. } = self.pool;
+        let server = self.request.server;
+        let Some(login) = self.request.login else {
+            return Box::pin(self.run(None, ProxyMode::Tunnel, Keeper::Nobody)).await;
         };
-        loop {
-            let kept = match &login {
-                Some(login) => Box::pin(self.logins.take(login.id, &server, &self.key)).await,
-                None if is_shared => self.idle.take(&server, may_repeat),
-                None => None,
-            };
-            let is_new = kept.is_none();
-            let (mut connection, sent) = match kept {
-                Some(mut connection) => {
-                    let sent = connection.send(request).await;
-                    (connection, sent)
-                }
-                None => {
-                    Box::pin(Http1Connection::open(&self.dialer, &server, request, self.key.has_title_case))
-                        .await?
-                }
-            };
-            let mut error = match sent {
-                // Clients and the cache would take the proxy's page for the origin's.
-                Ok(response)
-                    if server.mode == ProxyMode::Forward
-                        && (response.status() == 407 || response.headers().contains_key("x-squid-error")) =>
-                {
-                    let error = SendError::unsent(format!("the proxy answers {}", response.status()));
-                    return Err(SendError { is_unsent: false, ..error });
-                }
-                Ok(response) => {
-                    let response = connection.on_response(response);
-                    match login {
-                        Some(login) => self.logins.keep(login, server, self.key.clone(), connection),
-                        None if is_shared => self.idle.keep(server, connection),
-                        None => {}
-                    }
-                    return Ok(response);
-                }
-                Err(error) => error,
-            };
-            request = match error.take_message() {
-                Some(_) if is_new => return Err(SendError::unsent(error.into_error())),
-                Some(unsent) => unsent,
-                None => return Err(SendError::sent(error.into_error())),
-            };
+        let kept = logins.take(login.id, server, key).await;
+        let (keeper, returned) = oneshot::channel();
+        let response = self.run(kept, ProxyMode::Tunnel, Keeper::Login(keeper)).await?;
+        logins.keep(login.clone(), server.clone(), key.clone(), returned);
+        Ok(response)
+    }
+
+    async fn through(&self, proxy: Intercept) -> Result<Response<Body>, SendError> {
+        let url = self.request.url().map_err(SendError::unsent)?.to_string();
+        let mut head = self.request.head.clone();
+        // No purge reaches the cache of the proxy.
+        let name = header::CACHE_CONTROL;
+        let no_cache = HeaderValue::from_static("no-cache");
+        head.set_all(self.request.head.get_all(&name).chain([&no_cache]).map(|line| (&name, line)));
+        head.set(header::PROXY_AUTHORIZATION, proxy.basic_auth().cloned());
+        let sending =
+            Sending { request: OriginRequest { head: &head, target: &url, ..self.request }, ..*self };
+        let response = sending.on_shared_connection(&self.pool.idle_at_proxy, ProxyMode::Forward).await?;
+        // Clients and the cache would take the proxy's page for the origin's.
+        if response.status() == 407 || response.headers().contains_key("x-squid-error") {
+            return Err(SendError::sent(format!("the proxy answers {}", response.status())));
         }
+        Ok(response)
+    }
+
+    /// Sends the request on a kept connection, or else on a new one.
+    async fn run(
+        &self,
+        kept: Option<Box<Http1Connection>>,
+        mode: ProxyMode,
+        keeper: Keeper,
+    ) -> Result<Response<Body>, SendError> {
+        let ConnectionPool { dialer, key, .. } = self.pool;
+        let server = self.request.server;
+        let open = async || {
+            let dialed = dialer.dial(server, mode).await?;
+            Ok::<_, SendError>(Http1Connection::new(dialed, server.clone(), dialer.buffer_size))
+        };
+        let connection = match kept {
+            Some(kept) => kept,
+            // Boxed, so that a request that waits for its response does not keep the memory of the handshake.
+            None => Box::pin(open()).await?,
+        };
+        let transfer = Transfer::new(connection, &self.request, self.body, key.has_title_case, keeper);
+        transfer.run(&self.request, self.on_interim).await.map_err(SendError::sent)
     }
 }
 
@@ -218,26 +241,32 @@ impl LoginConnections {
     }
 
     /// Returns the connection of a login if it leads to this server, and can take a request.
-    async fn take(&self, login: LoginId, server: &OriginServer, pool: &PoolKey) -> Option<Http1Connection> {
+    async fn take(
+        &self,
+        login: LoginId,
+        server: &OriginServer,
+        pool: &PoolKey,
+    ) -> Option<Box<Http1Connection>> {
         let kept =
             self.kept.lock().remove(&login).filter(|kept| kept.server == *server && kept.pool == *pool)?;
         kept.wanted.send(()).ok()?;
-        let mut connection = kept.task.await.ok()??;
-        timeout(BUSY_TIMEOUT, connection.sender.ready()).await.ok()?.ok()?;
-        Some(connection)
+        let mut connection = timeout(BUSY_TIMEOUT, kept.task).await.ok()?.ok()??;
+        connection.is_quiet().then_some(connection)
     }
 
-    /// Keeps a connection until it is taken, is closed, stays unused after its response, or its client leaves.
-    fn keep(&self, login: Login, server: OriginServer, pool: PoolKey, mut connection: Http1Connection) {
+    /// Keeps a connection from the end of its response until it is taken, stays unused, or its client leaves.
+    fn keep(
+        &self,
+        login: Login,
+        server: OriginServer,
+        pool: PoolKey,
+        returned: oneshot::Receiver<Box<Http1Connection>>,
+    ) {
         let Login { id, ended } = login;
         let (wanted, taken) = oneshot::channel();
-        let idle_timeout = connection.idle_timeout().max(MIN_LOGIN_TIME);
         let task = tokio::spawn(async move {
-            let expired = async {
-                if connection.sender.ready().await.is_ok() {
-                    sleep(idle_timeout).await;
-                }
-            };
+            let connection = ended.run_until_cancelled(returned).await?.ok()?;
+            let expired = sleep(connection.idle_timeout().max(MIN_LOGIN_TIME));
             let is_taken = tokio::select! {
                 biased;
                 () = ended.cancelled() => false,
@@ -258,4 +287,10 @@ impl LoginConnections {
         }
         all.insert(id, KeptConnection { server, pool, since: Instant::now(), wanted, task });
     }
+}
+
+/// Returns whether a request can use a connection that other clients use too.
+fn is_shared(request: &OriginRequest<'_>) -> bool {
+    request.login.is_none()
+        && !login::CREDENTIALS.iter().any(|name| request.head.get_all(name).any(login::has_scheme))
 }

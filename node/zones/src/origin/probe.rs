@@ -18,12 +18,14 @@ use http_body_util::BodyExt;
 use pop_rpc::OriginCause;
 
 use super::checks::{check_request, send_check};
-use super::exchange::{NoResponse, to_no_response};
+use super::exchange::{NoResponse, server_of, to_no_response};
 use super::pool::{ConnectionPool, PoolKey};
+use super::request::OriginRequest;
 use super::{OriginClient, for_origin, report};
 use crate::failure::Failure;
 use crate::key::short_hash;
 use crate::request::ZoneRequest;
+use crate::request::head::Head;
 use crate::rules::terms::is_open_stream;
 use crate::zone::ActiveZone;
 use crate::zone::source::{Source, web_url};
@@ -90,7 +92,7 @@ pub(crate) async fn probe_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZo
     // A fault of this node says nothing about the origins.
     let Ok(client) = origins.client(PoolKey::of(&zone, Some(name))).await else { return };
     let Ok(own_headers) = zone.request_headers().await else { return };
-    let head = check_request(&zone, name, own_headers);
+    let head = check_request(&zone, name, own_headers.into_owned());
     let sends_request = matches!(zone.source, Source::Http) && is_in_doubt(&zone);
     // All at once, so that the timeouts of several origins do not add up.
     let mut probes = Vec::new();
@@ -155,9 +157,12 @@ async fn probe(
 ) -> Probed {
     let url = zone.url_at(origin, zone.config.path()).ok().or_else(|| web_url(origin).parse().ok());
     let Some(url) = url else { return Ok(None) };
-    let mut head = for_origin(zone, head.clone(), origin, url);
+    let mut head = for_origin(zone, head, origin, url);
     if !sends_request {
-        return match tokio::time::timeout(TIMEOUT, client.test_connection(&head)).await {
+        let server = server_of(&head)?;
+        let lines = Head::of(&head);
+        let request = OriginRequest::of(&head, &lines, &server);
+        return match tokio::time::timeout(TIMEOUT, client.test_connection(&request)).await {
             Ok(result) => result.map(|()| None).map_err(|error| to_no_response(&error)),
             Err(_) => {
                 let message = format!("no connection within {} s", TIMEOUT.as_secs());
@@ -204,7 +209,7 @@ async fn start_page_stalls(
     head: &Request<()>,
 ) -> bool {
     let Ok(url) = zone.url_at(origin, zone.config.path()) else { return false };
-    let head = for_origin(zone, head.clone(), origin, url);
+    let head = for_origin(zone, head, origin, url);
     let Ok(response) = send_check(client, &head, TIMEOUT).await else { return false };
     if is_open_stream(response.headers()) {
         return false;

@@ -22,6 +22,10 @@ impl Proxies {
         Self { setting, matcher }
     }
 
+    pub(super) const fn has_any(&self) -> bool {
+        self.matcher.is_some()
+    }
+
     /// Returns the proxy for a URL. That of this machine has none, because a proxy would take it for its own.
     pub(crate) fn find(&self, url: &Uri) -> Option<Intercept> {
         self.matcher.as_ref()?.intercept(url).filter(|_| !url.host().is_some_and(is_loopback_host))

@@ -1,21 +1,26 @@
 //! The headers that the cache changes in a request, as the client has sent them. A client's own request gets them back.
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use pop_server::{RareField, RequestFacts};
 
+use super::head::Head;
 use crate::rules::fields;
 
-/// The headers that a fetch for all clients has in another form, or not at all.
-const CHANGED: [HeaderName; 4] =
-    [header::ACCEPT_ENCODING, header::CACHE_CONTROL, header::PRAGMA, header::TRAILER];
+/// The headers that a fetch for all clients lacks. It also has another `Accept-Encoding`.
+const REMOVED: [HeaderName; 3] = [header::CACHE_CONTROL, header::PRAGMA, header::TRAILER];
 
 /// The lines of these headers. The default changes nothing, for origins that never get a client's request as it is.
 #[derive(Default)]
 pub(crate) struct AsSent(Option<Vec<(HeaderName, HeaderValue)>>);
 
 impl AsSent {
-    pub(crate) fn of(request: &HeaderMap) -> Self {
-        let mut lines = Vec::new();
-        for name in CHANGED {
+    pub(crate) fn of(request: &HeaderMap, facts: RequestFacts) -> Self {
+        let encodings = request.get_all(header::ACCEPT_ENCODING).iter();
+        let mut lines = Vec::from_iter(encodings.map(|line| (header::ACCEPT_ENCODING, line.clone())));
+        if !facts.may_have(RareField::Delivery) {
+            return Self(Some(lines));
+        }
+        for name in REMOVED {
             lines.extend(request.get_all(&name).iter().map(|line| (name.clone(), line.clone())));
         }
         // The other values of this header name codings, which apply to one hop.
@@ -30,15 +35,11 @@ impl AsSent {
     }
 
     /// Undoes the changes of the cache.
-    pub(crate) fn restore(&self, request: &mut HeaderMap) {
+    pub(crate) fn restore(&self, request: &mut Head<'_>) {
         let Some(lines) = &self.0 else { return };
         // The cache adds none of the others.
-        for name in lines.iter().map(|(name, _)| name).chain([&header::ACCEPT_ENCODING]) {
-            request.remove(name);
-        }
-        for (name, line) in lines {
-            request.append(name, line.clone());
-        }
+        request.set(header::ACCEPT_ENCODING, None);
+        request.set_all(lines.iter().map(|(name, line)| (name, line)));
     }
 
     /// Returns whether the response to the client's own `Accept-Encoding` is one that the origin could have given to the

@@ -67,11 +67,11 @@ pub(crate) fn reduced_encodings(zone: &ActiveZone, headers: &HeaderMap, query: O
 
 /// Like [`is_replaced`]. Many servers read an underscore as a hyphen.
 pub(super) fn is_replaced_in_any_spelling(name: &str) -> bool {
-    if name.bytes().any(|byte| byte == b'_') {
-        is_replaced(&name.replace('_', "-"))
-    } else {
-        is_replaced(name)
-    }
+    is_replaced(&with_hyphens(name))
+}
+
+pub(super) fn with_hyphens(name: &str) -> Cow<'_, str> {
+    if name.as_bytes().contains(&b'_') { name.replace('_', "-").into() } else { name.into() }
 }
 
 /// Returns whether a header of clients is not forwarded. Most could change a response, but not its key.

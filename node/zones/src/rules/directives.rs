@@ -1,5 +1,6 @@
 //! The directives of `Cache-Control` (§5.2) and `CDN-Cache-Control` (RFC 9213).
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, header};
@@ -34,7 +35,9 @@ impl Directives {
         for item in fields::items(headers, header::CACHE_CONTROL) {
             is_plain &= item.iter().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'='));
             let mut words = item.splitn(2, |byte| *byte == b'=');
-            let name = words.next().unwrap_or_default().trim_ascii().to_ascii_lowercase();
+            let name = words.next().unwrap_or_default();
+            let name =
+                if is_plain { Cow::Borrowed(name) } else { name.trim_ascii().to_ascii_lowercase().into() };
             let value = words.next().unwrap_or_default();
             let value = value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(value);
             if let Some(duration) = directives.duration(&name) {

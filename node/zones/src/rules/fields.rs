@@ -84,14 +84,14 @@ pub(crate) fn groups(headers: &HeaderMap) -> Vec<String> {
 
 /// Removes the fields that apply to one connection, and those for which `is_unwanted` returns true.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    remove_hop_by_hop_except(headers, &[], is_unwanted);
+    remove_hop_by_hop_except(headers, &[], |name, _| is_unwanted(name.as_str()));
 }
 
-/// The same, but the fields in `kept` stay.
+/// The same, but the fields in `kept` stay. `is_unwanted` sees every line, so the caller needs no pass of its own.
 pub(crate) fn remove_hop_by_hop_except(
     headers: &mut HeaderMap,
     kept: &[HeaderName],
-    is_unwanted: impl Fn(&str) -> bool,
+    mut is_unwanted: impl FnMut(&HeaderName, &HeaderValue) -> bool,
 ) {
     let mut removed = Vec::new();
     for (name, line) in &*headers {
@@ -100,7 +100,7 @@ pub(crate) fn remove_hop_by_hop_except(
             let named = items_in(line.as_bytes()).filter(|name| *name != b"keep-alive");
             removed.extend(named.filter_map(|name| HeaderName::from_bytes(name).ok()));
         }
-        if is_hop_by_hop(name.as_str()) || is_unwanted(name.as_str()) {
+        if is_unwanted(name, line) || is_hop_by_hop(name.as_str()) {
             removed.push(name.clone());
         }
     }

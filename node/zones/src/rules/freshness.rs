@@ -8,6 +8,7 @@
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, HeaderName, StatusCode, header};
+use pop_server::{RareField, RequestFacts};
 use serde::{Deserialize, Serialize};
 
 use super::directives::{Directives, seconds};
@@ -95,6 +96,14 @@ pub(crate) enum Refusal {
     Withheld,
 }
 
+/// What the origin and the zone have said about storing a response.
+pub(crate) struct StatedRules {
+    directives: Directives,
+    /// Whether the directives are those of `CDN-Cache-Control`.
+    is_targeted: bool,
+    terms: Terms,
+}
+
 /// What a stored response permits over time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Freshness {
@@ -138,10 +147,15 @@ pub(crate) enum Reuse {
 
 impl RequestTraits {
     /// Reads a request. The caller has removed the `Cache-Control` of clients that are not trusted.
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
-        let directives = Directives::parse(headers);
+    pub(crate) fn of(headers: &HeaderMap, facts: RequestFacts) -> Self {
+        let directives = if facts.may_have(RareField::Delivery) {
+            Directives::parse(headers)
+        } else {
+            Directives::default()
+        };
         Self {
-            has_authorization: headers.contains_key(header::AUTHORIZATION),
+            has_authorization: facts.may_have(RareField::Authorization)
+                && headers.contains_key(header::AUTHORIZATION),
             has_cookie: headers.contains_key(header::COOKIE),
             has_credential: credentials::find(headers).is_some(),
             is_covered: false,
@@ -165,6 +179,22 @@ impl RequestTraits {
     }
 }
 
+impl StatedRules {
+    /// Reads a response, or fails if it forbids storing, whatever its request was. Nearly every call of an application does.
+    pub(crate) fn of(status: StatusCode, headers: &HeaderMap) -> Result<Self, Refusal> {
+        let targeted = Directives::parse_targeted(headers);
+        let directives = targeted.unwrap_or_else(|| Directives::parse(headers));
+        let directives = directives.with_restrictions(headers, header::CDN_CACHE_CONTROL);
+        let terms = Terms::of(headers).for_response(status, headers);
+        if directives.no_store && !directives.must_understand && !terms.shares_private {
+            return Err(Refusal::NoStore);
+        } else if directives.private && !terms.shares_private {
+            return Err(Refusal::Private);
+        }
+        Ok(Self { directives, is_targeted: targeted.is_some(), terms })
+    }
+}
+
 impl Freshness {
     /// Decides whether the response to a `GET` is stored. For a part of a file, `status` is that of the whole.
     pub(crate) fn admit(
@@ -173,18 +203,9 @@ impl Freshness {
         headers: &HeaderMap,
         times: ExchangeTimes,
     ) -> Result<Self, Refusal> {
-        let targeted = Directives::parse_targeted(headers);
-        let directives = targeted.unwrap_or_else(|| Directives::parse(headers));
-        let directives = directives.with_restrictions(headers, header::CDN_CACHE_CONTROL);
-        let terms = Terms::of(headers).for_response(status, headers);
-        // Nearly every call of an application ends here.
-        if directives.no_store && !directives.must_understand && !terms.shares_private {
-            return Err(Refusal::NoStore);
-        } else if directives.private && !terms.shares_private {
-            return Err(Refusal::Private);
-        }
+        let StatedRules { directives, is_targeted, terms } = StatedRules::of(status, headers)?;
         let date = fields::date(headers, header::DATE).unwrap_or(times.received);
-        let has_expires = targeted.is_none() && headers.contains_key(header::EXPIRES);
+        let has_expires = !is_targeted && headers.contains_key(header::EXPIRES);
         let expires =
             has_expires.then(|| between(date, fields::date(headers, header::EXPIRES).unwrap_or(date)));
         let explicit = directives.s_maxage.or(directives.max_age).or(expires);
@@ -201,7 +222,7 @@ impl Freshness {
         // Without a lifetime, only a validation shows that a response is meant for the next client too.
         let unasked = (!lifetime.is_zero() && !is_strict).then_some(Duration::MAX);
         let initial_age = initial_age(headers, date, times);
-        let is_marked = directives.public || targeted.is_some() || directives.s_maxage.is_some();
+        let is_marked = directives.public || is_targeted || directives.s_maxage.is_some();
         let is_meant_for_all = is_marked || terms.ttl.or(terms.force_ttl).is_some();
         let freshness = Self {
             is_explicit: stated.is_some_and(|stated| initial_age < stated)

@@ -35,7 +35,7 @@ pub(super) fn admit(request: &str, status: u16, response: &str) -> Result<Freshn
     let times = ExchangeTimes { requested: at(0), received: at(0) };
     let varied = Vec::from_iter(super::vary::names(&headers(response)));
     Freshness::admit(
-        RequestTraits::of(&headers(request)).varying_by(&varied, &headers(request)),
+        traits(request).varying_by(&varied, &headers(request)),
         StatusCode::from_u16(status).unwrap(),
         &headers(response),
         times,
@@ -111,7 +111,7 @@ fn a_user_gets_only_what_is_meant_for_all_clients() {
         ("", 302, "cc: max-age=9", true),
     ] {
         let stored = admit("", status, response).unwrap();
-        assert_eq!(stored.applies_to(RequestTraits::of(&headers(request))), applies, "{request}: {response}");
+        assert_eq!(stored.applies_to(traits(request)), applies, "{request}: {response}");
     }
 }
 
@@ -171,11 +171,7 @@ fn reuse_depends_on_the_age_and_the_client() {
         ("stale-while-revalidate=5, must-revalidate", "", 11, Reuse::Stale),
     ] {
         let freshness = admit("", 200, &format!("cc: max-age=10, {directives}")).unwrap();
-        assert_eq!(
-            freshness.reuse(RequestTraits::of(&headers(request)), at(age)),
-            reuse,
-            "{directives} {request} {age}"
-        );
+        assert_eq!(freshness.reuse(traits(request), at(age)), reuse, "{directives} {request} {age}");
     }
 }
 
@@ -465,4 +461,9 @@ proptest! {
         prop_assert!(Directives::parse(&headers(&response)).private && admit("", 200, &response).is_err());
         prop_assert!(fields::groups(&headers(&response)).iter().all(|group| group.is_ascii()));
     }
+}
+
+fn traits(request: &str) -> RequestTraits {
+    let headers = headers(request);
+    RequestTraits::of(&headers, pop_server::RequestFacts::of(&headers))
 }

@@ -8,7 +8,8 @@ use pop_server::hosts::Body;
 use super::{FAILED, Upstream};
 use crate::failure::Failure;
 use crate::origin::RequestBody;
-use crate::request::{MEMBER_HEADER, MakeHead, ZoneRequest};
+use crate::request::head::Head;
+use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::upstream::holders::{PASS_HEADER, PassKind, Rewound};
 
 impl Upstream {
@@ -19,7 +20,7 @@ impl Upstream {
     pub(crate) async fn ask_holders(
         &self,
         request: &ZoneRequest,
-        head: MakeHead<'_>,
+        mut head: Head<'_>,
         body: &RequestBody,
         silence: Duration,
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
@@ -27,10 +28,15 @@ impl Upstream {
         let mut failure = None;
         let mut was_asked = false;
         let is_repeatable = !request.sends_body();
+        if !request.uses_cache() {
+            let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
+            head.set(PASS_HEADER, Some(kind.to_value()));
+        }
         loop {
             let mut may_repeat = true;
             for holder in self.holders.find_ways(zone).await {
-                let sent = self.holders.send(holder, zone, head(), body, silence, self.limits.member).await;
+                let copy = request.for_member(&head);
+                let sent = self.holders.send(holder, zone, copy, body, silence, self.limits.member).await;
                 if sent.is_ok() {
                     *zone.state.holders_missing.lock() = None;
                 }
@@ -80,19 +86,13 @@ impl Upstream {
         Err(failure)
     }
 
-    /// Sends a request past the cache of a holder. See [`Self::ask_holders`].
+    /// Sends a client's own request to a holder. See [`Self::ask_holders`].
     pub(crate) async fn pass_to_holder(
         &self,
         request: &ZoneRequest,
         body: &RequestBody,
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
-        let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
-        let head = || {
-            let mut head = request.own_head();
-            head.headers_mut().insert(PASS_HEADER, kind.to_value());
-            head
-        };
-        self.ask_holders(request, &head, body, self.silence(&request.zone)).await
+        self.ask_holders(request, request.own_head(), body, self.silence(&request.zone)).await
     }
 }
 

@@ -242,7 +242,6 @@ impl Holders {
         let is_bulk = !is_upgrade
             && !is_open_stream(headers)
             && headers.get(header::ACCEPT).is_none_or(|wanted| wanted != "text/event-stream");
-        body.restart();
         let (replay, sent) = self.1.record(Body::new(body.clone()));
         let response = links.send_to_holder(holder, head.map(|()| sent), is_bulk);
         let ask = || has_interim_responses(&*links, holder, theirs.unwrap_or(zone));
@@ -280,14 +279,15 @@ async fn wait_while_active<T>(
     grace: Duration,
     has_interim: impl Fn() -> BoxFuture<'static, bool> + Send + Sync,
 ) -> Option<T> {
+    let started = Instant::now();
     let mut confirmed: Option<Instant> = None;
     loop {
-        let sent = body.active();
+        let sent = body.active_since(started);
         let since = confirmed.unwrap_or(sent).clamp(sent, sent + MAX_INTERIM_TIME);
         if let Ok(result) = timeout_at(since + silence, &mut response).await {
             return Some(result);
         }
-        if body.active() != sent {
+        if body.active_since(started) != sent {
             continue;
         }
         tokio::select! {
@@ -295,7 +295,7 @@ async fn wait_while_active<T>(
             result = &mut response => return Some(result),
             true = has_interim(), if since < sent + MAX_INTERIM_TIME => confirmed = Some(Instant::now()),
             () = sleep(grace) => {
-                if body.active() == sent {
+                if body.active_since(started) == sent {
                     return None;
                 }
             }
@@ -325,11 +325,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_confirmed_interim_responses_prolong_the_wait_for_a_holder() {
         for (answer, seconds) in [(None, 63), (Some(false), 63), (Some(true), 3663)] {
-            let body = RequestBody::new(Body::empty());
+            let body = RequestBody::default();
+            let started = Instant::now();
             let ask = move || answer.map_or_else(|| pending().boxed(), |answer| ready(answer).boxed());
             let [silence, grace] = [60, 3].map(Duration::from_secs);
             assert_eq!(wait_while_active(pending::<()>().boxed(), &body, silence, grace, ask).await, None);
-            assert_eq!(body.active().elapsed().as_secs(), seconds);
+            assert_eq!(started.elapsed().as_secs(), seconds);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The kinds of origins. A new kind is a variant here, and its way to send a request in `origin`.
 
+use std::borrow::Cow;
+
 use http::{Method, StatusCode, Uri};
 use pop_config::{Zone, ZonePolicy, socket_path};
 
@@ -52,7 +54,7 @@ impl Source {
         }
     }
 
-    pub(crate) const fn has_web_sockets(&self) -> bool {
+    pub(crate) const fn is_http(&self) -> bool {
         matches!(self, Self::Http)
     }
 
@@ -78,16 +80,23 @@ impl Source {
         match self {
             Self::Http => {
                 let origin = web_url(origin);
-                let has_folder = !location::split_origin(origin).path.is_empty();
-                if has_folder && segments::ambiguity(without_query(rest)) == Ambiguity::Parent {
-                    return None;
-                }
-                [origin, "/", rest].concat().try_into().ok()
+                let folder = location::split_origin(origin).path;
+                [origin.strip_suffix(folder)?, &target_in(folder, base, target)?].concat().try_into().ok()
             }
             Self::Bucket => bucket::object_url(origin, rest),
             Self::Mirror(mirror) => mirror.url_at(origin, target)?.parse().ok(),
         }
     }
+}
+
+/// Moves a target from `base`, the path of its zone, to the folder of a web server, unless it could leave that.
+pub(super) fn target_in<'a>(folder: &str, base: &str, target: &'a str) -> Option<Cow<'a, str>> {
+    let rest = target.strip_prefix(base)?;
+    if folder.is_empty() && base == "/" {
+        return Some(target.into());
+    }
+    let may_leave = !folder.is_empty() && segments::ambiguity(without_query(rest)) == Ambiguity::Parent;
+    (!may_leave).then(|| [folder, "/", rest].concat().into())
 }
 
 /// Returns the URL by which an origin knows itself. One behind a Unix socket is `localhost`.

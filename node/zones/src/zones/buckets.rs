@@ -10,7 +10,9 @@ use pop_rpc::{OriginCause, ZoneEntry};
 use tokio::time::timeout;
 
 use super::{Zones, no_zone};
+use crate::origin::RequestBody;
 use crate::request::ZoneRequest;
+use crate::request::head::Head;
 use crate::rules::fields::FORWARDED_HOST;
 use crate::zone::ActiveZone;
 use crate::zone::source::Source;
@@ -81,8 +83,8 @@ async fn send_test(zones: &Zones, zone: &Arc<ActiveZone>) {
     head.headers_mut().insert(header::RANGE, HeaderValue::from_static("bytes=0-0"));
     let origin = &zones.cache.upstream.origin;
     // The origin gets its usual time, so that a slow test does not mark it as silent for visitors.
-    let head = || head.clone();
-    let send = origin.send(&request, &head, None, zones.cache.upstream.silence(zone));
+    let body = RequestBody::default();
+    let send = origin.send(&request, Head::of(&head), &body, zones.cache.upstream.silence(zone));
     if timeout(TIMEOUT, send).await.is_err() {
         origin.buckets().record_stall(zone);
     }

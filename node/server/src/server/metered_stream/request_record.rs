@@ -16,7 +16,7 @@ use super::link_secret::without_secret;
 use crate::access::revocation::Revocation;
 use crate::cache_status::own_cache_status;
 use crate::counters::{CacheResult, Declined, FailedResponse, HostCounters, RefusedAtLimit, Wait};
-use crate::extensions::{HealthCheck, ServedRoot};
+use crate::extensions::{HealthCheck, ServedRoot, has_arrived};
 use crate::headers::is_endless;
 use crate::metrics::{AbortReason, GatewayMetrics};
 use crate::server::OnServed;
@@ -194,7 +194,7 @@ impl RequestRecord {
             if let Some(failure) = FailedResponse::of_head(response.status(), self.result, url, self.client) {
                 let is_at_limit = response.extensions().get::<RefusedAtLimit>().is_some();
                 counters.count_failure(if is_at_limit { failure.at_limit() } else { failure });
-            } else if self.result.is_miss() {
+            } else if self.result.is_miss() && !has_arrived(response) {
                 let failure = FailedResponse::of_body(Some(url), self.client);
                 self.body_failure = Some(Box::new(failure));
                 if !is_endless(response.headers(), response.body()) {

@@ -73,7 +73,7 @@ fn upgrade_to_echo() -> Response<Body> {
         let (mut reader, mut writer) = tokio::io::split(far);
         let _ = tokio::io::copy(&mut reader, &mut writer).await;
     });
-    let socket = OriginSocket::Pipe(Arc::new(Mutex::new(Some(near))));
+    let socket = OriginSocket::new(near);
     Response::builder().status(StatusCode::SWITCHING_PROTOCOLS).extension(socket).body(Body::empty()).unwrap()
 }
 

@@ -1,18 +1,51 @@
-//! The reads that a lookup forwards without storing their responses.
+//! The reads that a lookup relays. The cache joins only if a response can be stored.
 
 use std::pin::pin;
 
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
 use pop_server::hosts::Body;
 
 use super::{Found, Lookup};
+use crate::cache::fetch::FetchPurpose;
 use crate::cache::trace::{Storage, Supplier};
 use crate::failure::Failure;
+use crate::rules::freshness::StatedRules;
 use crate::rules::terms::is_media;
 use crate::storage::entry::Entry;
 use crate::upstream::reply::Reply;
 
 impl Lookup<'_> {
+    /// Sends a client's own read as it is. If the future is dropped, the request ends.
+    pub(super) async fn relay(&mut self, found: &Found) -> Result<Response<Body>, Failure> {
+        if self.is_passed(found) {
+            return Box::pin(self.pass_unless_replaced(true)).await;
+        }
+        let Self { cache, request, .. } = *self;
+        self.spend_budget().await?;
+        let relayed = pin!(cache.upstream.relay(request, Body::empty()));
+        let reply = Reply::paid_with(self.budget.take(), relayed).await;
+        let reply = cache.flights.on_result(request, reply)?;
+        let is_plain = found.entry.is_none()
+            && request.zone.behaviour.is_proxy
+            && reply.status != StatusCode::PARTIAL_CONTENT
+            && reply.stale_from.is_none();
+        let Some(Err(refusal)) = is_plain.then(|| StatedRules::of(reply.status, &reply.headers)) else {
+            return Box::pin(self.try_to_store(reply, found)).await;
+        };
+        cache.flights.on_refusal(request, refusal, reply.status);
+        self.trace.forward_status = Some(reply.status);
+        self.trace.supplier = Supplier::OwnFetch(reply.sender);
+        self.trace.storage = Storage::Refused(refusal);
+        Ok(reply.into_response())
+    }
+
+    async fn try_to_store(&mut self, reply: Reply, found: &Found) -> Result<Response<Body>, Failure> {
+        let fetch = self.new_fetch(found, FetchPurpose::Own);
+        let mut fetched = fetch.adopt(reply).await?;
+        fetch.confirm(&mut fetched, None);
+        self.respond_with(fetched, found).await
+    }
+
     /// Returns whether a miss needs no fetch. A mirror validates for `HEAD` too, because it keeps files that its origin has lost.
     pub(super) fn is_passed(&self, found: &Found) -> bool {
         let is_validated = found.entry.is_some() && self.request.zone.source.as_mirror().is_some();
@@ -39,7 +72,7 @@ impl Lookup<'_> {
             self.budget.take(),
             pin!(async {
                 if is_own {
-                    upstream.read_own(request).await
+                    upstream.relay(request, Body::empty()).await
                 } else {
                     upstream.read(request, request.method.clone(), request.conditions.clone()).await
                 }

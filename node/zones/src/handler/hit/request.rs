@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, header};
-use pop_server::{AccessUser, LOGIN_COOKIE, Visitor};
+use pop_server::{AccessUser, LOGIN_COOKIE, RareField, Visitor};
 use pop_web_rules::{RequestCookie, cookies};
 
 use crate::access::challenge::CHALLENGE_COOKIE;
@@ -40,7 +40,9 @@ impl<'a> PlainRead<'a> {
             return None;
         }
         let mut has_conditions = false;
-        for (name, value) in &head.headers {
+        let limiting = [RareField::Authorization, RareField::Condition, RareField::Delivery, RareField::Loop];
+        let is_usual = !limiting.into_iter().any(|field| visitor.facts.may_have(field));
+        for (name, value) in head.headers.iter().take_while(|_| !is_usual) {
             match *name {
                 header::AUTHORIZATION
                 | header::PROXY_AUTHORIZATION

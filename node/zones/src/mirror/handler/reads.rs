@@ -78,8 +78,9 @@ impl<'a> MirrorReads<'a> {
         head.headers
             .extend(self.mirror.kind.accept(&class, self.headers).map(|types| (header::ACCEPT, types)));
         head.headers.extend(self.login.clone().map(|login| (header::AUTHORIZATION, login)));
-        let mut request =
-            ZoneRequest::new(Arc::clone(zone), Arc::clone(zone.rules.find(target)), head, &cache.name)?;
+        let facts = pop_server::RequestFacts::of(&head.headers);
+        let rule = Arc::clone(zone.rules.find(target));
+        let mut request = ZoneRequest::new(Arc::clone(zone), rule, head, facts, &cache.name)?;
         request.files = self.context.map(|context| Arc::clone(&context.files));
         request.is_internal = self.context.is_none();
         request.client = self.context.map(|context| context.visitor.client);

@@ -17,8 +17,9 @@ use url::Url;
 use crate::mirror::protocol::oci;
 use crate::mirror::text;
 use crate::origin::OriginClient;
+use crate::origin::RequestBody;
 use crate::origin::connection::Reach;
-use crate::origin::exchange::{NoResponse, RequestBody, exchange};
+use crate::origin::exchange::{NoResponse, exchange_at_url};
 use crate::origin::pool::PoolKey;
 use crate::request::CDN_LOOP;
 use crate::zone::ActiveZone;
@@ -188,9 +189,9 @@ impl MirrorRequest {
                 .client(PoolKey::plain(reach))
                 .await
                 .map_err(|failure| NoResponse::new(OriginCause::Other, failure.to_string()))?;
-            let sent = exchange(
+            let sent = exchange_at_url(
                 &client,
-                || head.clone(),
+                &head,
                 &RequestBody::new(self.body.clone().into()),
                 self.body.is_empty(),
                 self.silence,

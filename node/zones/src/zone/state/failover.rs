@@ -54,7 +54,8 @@ impl Failover {
                 last.push(index);
             }
         }
-        [first, last].concat()
+        first.append(&mut last);
+        first
     }
 
     /// Chooses the next origin for a request of a zone with checks, and counts the request until [`Self::release`].

@@ -7,7 +7,7 @@ use pop_units::PricePerByte;
 use crate::client::connect;
 use crate::content::resolve::resolve_root;
 use crate::context::Context;
-use crate::output::{print_warning, table};
+use crate::output::table;
 
 /// The subcommands of `pop price`.
 #[derive(Debug, Subcommand)]
@@ -25,6 +25,9 @@ pub(crate) enum PriceCommand {
         root: Target,
         /// Price, like "0.01 FIL/GiB", or 0 to give it away
         price: PricePerByte,
+        /// Give another root the same price, such as a version with the same files; can be repeated
+        #[arg(long, value_name = "ROOT")]
+        also: Vec<Target>,
     },
     /// Sell a root at the node's price again
     Unset {
@@ -48,8 +51,13 @@ pub(crate) async fn run(command: PriceCommand, context: &Context) -> Result<(), 
         PriceCommand::Show { root } => {
             client.price_show(RootParams { root: resolve_root(&client, root).await? }).await?
         }
-        PriceCommand::Set { root, price } => {
-            client.price_set(PriceSetParams { root: resolve_root(&client, root).await?, price }).await?
+        PriceCommand::Set { root, price, also } => {
+            let mut params =
+                PriceSetParams { root: resolve_root(&client, root).await?, price, also: Vec::new() };
+            for other in also {
+                params.also.push(resolve_root(&client, other).await?);
+            }
+            client.price_set(params).await?
         }
         PriceCommand::Unset { root } => {
             client.price_unset(RootParams { root: resolve_root(&client, root).await? }).await?
@@ -57,10 +65,7 @@ pub(crate) async fn run(command: PriceCommand, context: &Context) -> Result<(), 
     };
     output.show(&priced, |priced| format_prices(std::slice::from_ref(priced)));
     for other in priced.cheaper.iter().flatten() {
-        let warning = format!(
-            "{other} has some of these files for less; give it a price too, or remove it with `pop rm`"
-        );
-        print_warning(&warning, output);
+        output.note(&format!("{other} has some of these files for less"));
     }
     Ok(())
 }

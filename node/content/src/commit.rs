@@ -9,7 +9,7 @@ use pop_task::unix_seconds;
 use pop_units::{ByteCount, PricePerByte};
 
 use super::open_tx::{OpenTx, TxSelector};
-use crate::price_check::{NewPublication, undercut_error};
+use crate::price_check::{NewPrice, NewPublication, undercut_error};
 use crate::private::PrivateContent;
 
 /// Options for committing content as a new root.
@@ -18,6 +18,8 @@ pub struct CommitOptions {
     pub pin: bool,
     /// The price of the root instead of the node's. `None` keeps the price that it has.
     pub price: Option<PricePerByte>,
+    /// The price of the node.
+    pub node_price: PricePerByte,
     /// The content of this node with the other audience. No root changes its audience without an explicit request.
     pub other: Option<OtherAudience>,
 }
@@ -38,6 +40,12 @@ impl CommitOptions {
         let private =
             if let Some(OtherAudience::Private(private)) = &self.other { private.store() } else { None };
         let publication = NewPublication { blocks: staging, ..NewPublication::pinned(root, store, private) };
+        if let Some(price) = self.price {
+            let new = NewPrice { roots: &[*root], price, default: self.node_price, public };
+            let step =
+                |first: &Cid, others: &str| format!("first run `pop price set {first} \"{price}\"{others}`");
+            new.refuse(&new.find_cheaper(root, store)?, step)?;
+        }
         // Without a price, a stored copy keeps its floor, so that a mistake does not give it away.
         if self.price.is_some() || !public.has(root)? {
             public.set_price_without_floor(root, self.price.or(public.root_price(root).own))?;

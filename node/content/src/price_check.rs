@@ -1,7 +1,8 @@
-//! The check that publishing a root gives away no blocks and no files that another root sells.
+//! The checks that no data are given away by mistake. A block has the lowest price of its roots, so a root without a price of its
+//! own must not share data with one that is sold for more, whichever comes first.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hasher};
 
 use pop_api_error::{ApiError, Result};
@@ -11,8 +12,13 @@ use pop_rpc::ErrorCode;
 use pop_store::{RootPrice, Store};
 use pop_units::{ByteCount, PricePerByte};
 
+use crate::remove::list_roots;
+
 /// The size of the largest file that gives nothing away.
 const TRIVIAL: ByteCount = ByteCount::new(4);
+
+/// The number of cheaper roots that an error or a result names.
+pub const MAX_CHEAPER: usize = 20;
 
 /// The files below a root, by their sizes.
 type Files = BTreeMap<ByteCount, Vec<Cid>>;
@@ -38,6 +44,50 @@ pub struct NewPublication<'a> {
     pub public: &'a Store,
     /// The private store, whose roots can have prices too.
     pub private: Option<&'a Store>,
+}
+
+/// A price that roots are about to get.
+#[derive(Clone, Copy)]
+pub struct NewPrice<'a> {
+    /// The roots.
+    pub roots: &'a [Cid],
+    /// Their price.
+    pub price: PricePerByte,
+    /// The price of the node.
+    pub default: PricePerByte,
+    /// The public store, which has all prices.
+    pub public: &'a Store,
+}
+
+impl NewPrice<'_> {
+    /// Returns the other roots without a price of their own that would still give data of `root` away for less. Its blocks are
+    /// stored or staged in `source`. Blocks the thread.
+    pub fn find_cheaper(&self, root: &Cid, source: &Store) -> Result<BTreeSet<Cid>> {
+        let mut cheaper = self.public.cheaper_roots(root, source, self.price, self.default)?;
+        let is_named = |other: &Cid| self.roots.iter().any(|own| own.hash() == other.hash());
+        cheaper.retain(|other| self.public.root_price(other).own.is_none() && !is_named(other));
+        Ok(cheaper)
+    }
+
+    /// Fails if there are `cheaper` roots. `same_price` makes the step that gives the first one, and the others, this price.
+    pub fn refuse(
+        &self,
+        cheaper: &BTreeSet<Cid>,
+        same_price: impl FnOnce(&Cid, &str) -> String,
+    ) -> Result<()> {
+        let Some(first) = cheaper.first() else { return Ok(()) };
+        let others: String =
+            cheaper.iter().skip(1).take(MAX_CHEAPER).map(|root| format!(" --also {root}")).collect();
+        let message = format!(
+            "the price would not apply to all files, because some are in {}, at the price of the node",
+            list_roots(cheaper)
+        );
+        Err(ApiError::new(ErrorCode::Refused, message).with_hint(format!(
+            "nothing was changed; to sell these files, {}; to leave them as they are, first run `pop price set {first} \"{}\"{others}`",
+            same_price(first, &others),
+            self.default
+        )))
+    }
 }
 
 impl<'a> NewPublication<'a> {

@@ -297,8 +297,12 @@ async fn add_root(
     } else {
         OtherAudience::Private(private.clone())
     };
-    let options =
-        CommitOptions { pin: params.replication.pin, price: params.replication.price, other: Some(other) };
+    let options = CommitOptions {
+        pin: params.replication.pin,
+        price: params.replication.price,
+        node_price: node.trade.prices().node_price(),
+        other: Some(other),
+    };
     let job = putting::PutJob::from_params(params.put)?.without(node.secret_paths()).in_place(is_in_place);
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
@@ -341,6 +345,7 @@ pub(super) async fn commit(
 ) -> Result<CommitResult> {
     let options = Copies::new(&params.replication, params.named_only, DEFAULT_COPIES)?;
     let commit = CommitOptions {
+        node_price: node.trade.prices().node_price(),
         pin: params.replication.pin,
         price: params.replication.price,
         other: Some(OtherAudience::Private(node.private.clone())),
@@ -505,6 +510,7 @@ pub(super) async fn import(
     let guard = cancel.cancel_on_drop();
     let ImportParams { path, complete, allow_padding, framed, replication } = params;
     let commit = CommitOptions {
+        node_price: node.trade.prices().node_price(),
         pin: replication.pin,
         price: replication.price,
         other: Some(OtherAudience::Private(node.private.clone())),

@@ -1,7 +1,10 @@
 //! API methods for the prices of roots.
 
+use std::collections::BTreeSet;
+
 use pop_api_error::{ApiError, Result};
 use pop_billing::money::root_prices::RootPrices;
+use pop_content::price_check::{MAX_CHEAPER, NewPrice};
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_rpc::{ErrorCode, PriceSetParams, PricedRoot, RootParams};
@@ -10,9 +13,6 @@ use pop_units::PricePerByte;
 
 use crate::follow::update_all;
 use crate::node::NodeState;
-
-/// The number of cheaper roots that a result names.
-const MAX_CHEAPER: usize = 20;
 
 /// What the methods read and change. Its functions block the thread.
 struct PriceBook {
@@ -37,7 +37,8 @@ impl PriceBook {
 
     /// Like [`Self::entry`], with the roots that have its data for less.
     fn full_entry(&self, root: Cid) -> Result<PricedRoot> {
-        let cheaper = self.store.cheaper_roots(&root, self.prices.node_price())?;
+        let own = self.store.root_price(&root).own.unwrap_or_default();
+        let cheaper = self.store.cheaper_roots(&root, &self.store, own, self.prices.node_price())?;
         let cheaper = Some(cheaper.into_iter().take(MAX_CHEAPER).map(Into::into).collect());
         Ok(PricedRoot { cheaper, ..self.entry(root)? })
     }
@@ -52,7 +53,20 @@ impl PriceBook {
         }
     }
 
-    fn set(&self, root: Cid, price: PricePerByte) -> Result<PricedRoot> {
+    /// Gives all roots a price, or none of them.
+    fn set(&self, roots: &[Cid], price: PricePerByte) -> Result<()> {
+        let new = NewPrice { roots, price, default: self.prices.node_price(), public: &self.store };
+        let mut cheaper = BTreeSet::new();
+        for root in roots {
+            self.check_can_have(*root, price)?;
+            let source = if self.private.contains(root)? { self.private.store() } else { None };
+            cheaper.extend(new.find_cheaper(root, source.unwrap_or(&self.store))?);
+        }
+        new.refuse(&cheaper, |first, others| format!("repeat the command with `--also {first}{others}`"))?;
+        roots.iter().try_for_each(|root| Ok(self.prices.set(root, Some(price))?))
+    }
+
+    fn check_can_have(&self, root: Cid, price: PricePerByte) -> Result<()> {
         let has_own = self.known_entry(root)?.own.is_some();
         if !has_own && self.store.ref_meta(&root)?.is_none() && !self.private.contains(&root)? {
             return Err(ApiError::new(ErrorCode::Usage, format!("{root} is only a part of a root"))
@@ -64,8 +78,7 @@ impl PriceBook {
                 ApiError::new(ErrorCode::Refused, message).with_hint("set that price or a higher one")
             );
         }
-        self.prices.set(&root, Some(price))?;
-        self.full_entry(root)
+        Ok(())
     }
 }
 
@@ -79,10 +92,13 @@ async fn with_prices<T: Send + 'static>(
     node.pool.run(move || work(&book)).await?
 }
 
-/// Tells the followers and the other holders of a root its current price.
-async fn tell_holders(node: &NodeState, root: Cid) -> Result<()> {
+/// Tells the followers and the other holders of roots their current prices.
+async fn tell_holders(node: &NodeState, roots: &[Cid]) -> Result<()> {
     update_all(node).await;
-    Ok(node.trade.send_price(root).await?)
+    for root in roots {
+        node.trade.send_price(*root).await?;
+    }
+    Ok(())
 }
 
 /// Lists the roots whose price can differ from the node's.
@@ -99,8 +115,11 @@ pub(super) async fn show(node: &NodeState, params: RootParams) -> Result<PricedR
 /// Gives a root a price of its own.
 pub(super) async fn set(node: &NodeState, params: PriceSetParams) -> Result<PricedRoot> {
     let root = params.root.0;
-    let priced = with_prices(node, move |book| book.set(root, params.price)).await?;
-    tell_holders(node, root).await?;
+    let roots = Vec::from_iter([root].into_iter().chain(params.also.iter().map(|other| other.0)));
+    let changed = roots.clone();
+    let set = move |book: &PriceBook| book.set(&roots, params.price).and_then(|()| book.full_entry(root));
+    let priced = with_prices(node, set).await?;
+    tell_holders(node, &changed).await?;
     Ok(priced)
 }
 
@@ -113,6 +132,6 @@ pub(super) async fn unset(node: &NodeState, params: RootParams) -> Result<Priced
         book.entry(root)
     };
     let priced = with_prices(node, unset).await?;
-    tell_holders(node, root).await?;
+    tell_holders(node, &[root]).await?;
     Ok(priced)
 }

@@ -216,16 +216,24 @@ impl Store {
         Ok(None)
     }
 
-    /// Returns the other roots of the owner that have data of `root` at a lower price, on a node whose price is `default`.
-    /// Blocks the thread only if [`Self::has_root_prices`].
+    /// Returns the other roots of the owner that have data of `root` for less than `price`, on a node whose price is `default`.
+    /// The blocks of `root` must be stored or staged in `source`. Blocks the thread unless `price` is 0.
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn cheaper_roots(&self, root: &Cid, default: PricePerByte) -> Result<BTreeSet<Cid>, Error> {
+    pub fn cheaper_roots(
+        &self,
+        root: &Cid,
+        source: &Self,
+        price: PricePerByte,
+        default: PricePerByte,
+    ) -> Result<BTreeSet<Cid>, Error> {
         let inner = &*self.inner;
         let mut cheaper = BTreeSet::new();
-        let Some(price) = self.root_price(root).own else { return Ok(cheaper) };
-        for key in ReachableBlocks::find(&[*root], inner)?.blocks.keys() {
+        if price.is_free() {
+            return Ok(cheaper);
+        }
+        for key in ReachableBlocks::find(&[*root], &*source.inner)?.blocks.keys() {
             let mut index = inner.prices.index.lock();
             inner.update_price_index(&mut index)?;
             let others =
@@ -233,7 +241,8 @@ impl Store {
             let others: Vec<Cid> = others.copied().collect();
             drop(index);
             for other in others {
-                if inner.owners_price(&other, default)?.is_some_and(|own| own < price) && inner.has_data(key)
+                if inner.owners_price(&other, default)?.is_some_and(|own| own < price)
+                    && source.inner.has_data(key)
                 {
                     cheaper.insert(other);
                 }

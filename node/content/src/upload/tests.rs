@@ -205,7 +205,12 @@ async fn uploads_do_not_affect_the_open_transaction() {
     upload(&store, Some(Codec::DagPb), file("mine.txt", b"other")).await.unwrap_err();
     assert_eq!(serde_json::to_value(put::tx_status(&store, &shared).unwrap()).unwrap(), before);
     assert_eq!(store.staging_names(), ["tx"]);
-    let options = crate::commit::CommitOptions { pin: true, price: None, other: None };
+    let options = crate::commit::CommitOptions {
+        pin: true,
+        price: None,
+        node_price: pop_units::PricePerByte::FREE,
+        other: None,
+    };
     let root = crate::commit::commit_open_tx(&store, &shared, &options).unwrap();
     assert!(store.get_ref(&root).unwrap().unwrap().complete);
     let error = crate::commit::commit_open_tx(&store, &shared, &options).unwrap_err();

@@ -16,5 +16,8 @@ params! {
         #[serde(with = "with_unit")]
         #[schemars(with = "String")]
         pub price: PricePerByte,
+        /// Further roots that get the same price, such as other versions with the same files.
+        #[serde(default)]
+        pub also: Vec<CidText>,
     }
 }

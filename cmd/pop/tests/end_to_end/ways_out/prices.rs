@@ -230,18 +230,28 @@ fn no_way_of_publishing_gives_a_sold_file_away_in_another_encoding() {
 }
 
 #[test]
-fn empty_folders_and_zeros_need_no_price_and_a_cheaper_root_is_named() {
+fn a_price_is_refused_while_a_root_without_one_has_the_same_files() {
     let seller = Node::start(&[]).unwrap();
     let add = |name: &str, seed, flags: &[&str]| {
         fs::create_dir_all(seller.file(name).join("empty")).unwrap();
         fs::write(seller.file(name).join("file"), [vec![0; 4096], random_bytes(100, seed)].concat()).unwrap();
         let added = seller.call(&[&["add", name, "--chunker", "size-4096"], flags].concat());
-        string_field(&added.unwrap(), "root").unwrap()
+        added.map(|added| string_field(&added, "root").unwrap())
     };
-    let course = add("course", 1, &["--price", PRICE]);
-    let archive = add("archive", 2, &[]);
-    let next = add("next", 2, &[]);
-    let cheaper = |root: &str| seller.call(&["price", "set", root, PRICE]).unwrap()["cheaper"].clone();
-    assert_eq!(cheaper(&course), serde_json::json!([]));
-    assert_eq!(cheaper(&next), serde_json::json!([archive]));
+    // Empty folders and zeros do not count.
+    let old = add("old", 2, &[]).unwrap();
+    add("course", 1, &["--price", PRICE]).unwrap();
+    let prices = || seller.call(&["price", "list"]).unwrap().as_array().unwrap().len();
+    assert!(add("new", 2, &["--price", PRICE]).unwrap_err().assert_code(6).contains(&old));
+    let new = add("new", 2, &[]).unwrap();
+    assert!(seller.call(&["price", "set", &new, PRICE]).unwrap_err().assert_code(6).contains(&old));
+    assert_eq!(prices(), 1);
+
+    let cheaper = |flags: &[&str]| {
+        seller.call(&[&["price", "set", &new, PRICE], flags].concat()).unwrap()["cheaper"].clone()
+    };
+    assert_eq!(cheaper(&["--also", &old]), serde_json::json!([]));
+    assert_eq!(prices(), 3);
+    seller.call(&["price", "set", &old, "0"]).unwrap();
+    assert_eq!(cheaper(&[]), serde_json::json!([old]));
 }

@@ -9,7 +9,7 @@ use super::content::run_on_store;
 use crate::node::NodeState;
 
 /// Deletes content with its compressed forms in sites and zones, and refuses it from then on.
-pub(super) async fn deny(node: &NodeState, params: DenyParams, _: Reporter) -> Result<DenyResult> {
+pub(super) async fn deny(node: &NodeState, params: DenyParams, reporter: Reporter) -> Result<DenyResult> {
     let private = node.private.clone();
     let sites = node.sites.clone();
     let zones = node.zones.clone();
@@ -20,7 +20,7 @@ pub(super) async fn deny(node: &NodeState, params: DenyParams, _: Reporter) -> R
             plan.add(variant)?;
         }
         let result = denying::deny(public, &private, plan, params.shared)?;
-        zones.drop_denied()?;
+        zones.drop_denied(&|checked| reporter.report("check", checked, None))?;
         Ok(result)
     })
     .await?;

@@ -16,6 +16,14 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
+fn cid_of(mut file: &[u8]) -> String {
+    let input = FileInput { reader: &mut file, name: None, size: None };
+    add_content(input, &ChunkingOptions::default(), &mut MemoryBlocks::new(), &mut |_| {})
+        .unwrap()
+        .cid
+        .to_string()
+}
+
 #[test]
 fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
     for (size, coding, padding) in [(5000, "gzip", 0), (3 << 20, "gzip", 0), (5000, "X-Gzip", 20)] {
@@ -36,7 +44,7 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
         });
         let origin = origin.unwrap();
         let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
-        node.call(&["zone", "add", "a.test", "--origin", &origin.url()]).unwrap();
+        node.call(&["zone", "add", "a.test", "--origin", &origin.url(), "--share"]).unwrap();
         let get = |path: &str| {
             let sent =
                 http::send_to_host(node.gateway().unwrap(), "a.test", path, "Accept-Encoding: gzip\r\n");
@@ -53,11 +61,19 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
         wait_for_hit("/denied", &bodies[0]);
         wait_for_hit("/other", &bodies[1]);
 
+        let is_published = |body: &[u8]| {
+            http::get(node.gateway().unwrap(), &format!("/ipfs/{}?format=raw", cid_of(body)))
+                .unwrap()
+                .head
+                .status
+                == 200
+        };
+        let are_published = || Ok(bodies.iter().all(|body| is_published(body)).then_some(()));
+        wait_for("the refs of both", TIMEOUT, are_published).unwrap();
+
         // The node knows only the CID.
-        let input = FileInput { reader: &mut &files[0][..], name: None, size: None };
-        let file =
-            add_content(input, &ChunkingOptions::default(), &mut MemoryBlocks::new(), &mut |_| {}).unwrap();
-        node.call(&["deny", &file.cid.to_string()]).unwrap();
+        node.call(&["deny", &cid_of(&files[0])]).unwrap();
+        assert_eq!(bodies.each_ref().map(|body| is_published(body)), [false, true], "{size}");
         assert_eq!(get("/other").head.header("cache-status"), Some("pop; hit"));
         assert!(get("/later").body == bodies[0]);
         is_removed.store(true, Ordering::Relaxed);

@@ -12,7 +12,7 @@ use pop_server::Encoding;
 use pop_store::Store;
 use pop_units::ByteCount;
 
-use crate::cache::Cache;
+use crate::cache::{Cache, writer};
 use crate::key::Key;
 use crate::rules::freshness::Refusal;
 use crate::storage::entry::Entry;
@@ -26,6 +26,8 @@ const MAX_UNCHECKED: usize = 100_000;
 struct DenialCheck<'a> {
     store: &'a Store,
     is_denied: bool,
+    /// The number of bytes of all blocks.
+    size: u64,
 }
 
 /// The responses that have yet to be checked.
@@ -54,27 +56,33 @@ impl Cache {
         std::mem::replace(&mut self.unchecked.lock(), Unchecked::Keys(HashSet::new()))
     }
 
-    /// Removes the complete responses for a key that are the compressed form of a denied file. Blocks the thread.
-    pub(crate) fn drop_if_denied(&self, key: &Key) {
+    /// Removes the complete responses for a key that are the compressed form of a denied file, with their refs, which others
+    /// could get by their own CIDs. Returns the number of plain bytes that it has checked. Blocks the thread.
+    pub(crate) fn drop_if_denied(&self, key: &Key) -> Result<u64, pop_store::Error> {
+        let mut checked = 0;
         let version = self.entries.objects.withheld_version();
         for entry in self.entries.load(key) {
             let checked_at = &entry.parts.denials_checked_at;
             if checked_at.load(Ordering::Relaxed) == version || self.stop.is_cancelled() {
                 continue;
             }
-            match self.decodes_to_denied(&entry) {
-                Some(true) => {
-                    self.flights.set_refusal(key, Some(Refusal::Withheld));
-                    self.entries.remove_body(&entry);
-                }
-                Some(false) => checked_at.store(version, Ordering::Relaxed),
-                None => {}
+            let Some(check) = self.decode(&entry) else { continue };
+            checked += check.size;
+            if check.is_denied {
+                self.flights.set_refusal(key, Some(Refusal::Withheld));
+                self.entries.remove_body(&entry);
+                writer::save(self);
+                let roots = entry.parts.committed_roots().unwrap_or_default();
+                self.entries.objects.release(roots, ByteCount::new(u64::MAX))?;
+            } else {
+                checked_at.store(version, Ordering::Relaxed);
             }
         }
+        Ok(checked)
     }
 
     /// Returns `None` for a response that is plain or incomplete.
-    fn decodes_to_denied(&self, entry: &Entry) -> Option<bool> {
+    fn decode(&self, entry: &Entry) -> Option<DenialCheck<'_>> {
         let encoding = Encoding::of(&entry.headers()).filter(|encoding| *encoding != Encoding::Identity)?;
         let roots = entry.parts.committed_roots()?;
         let small = entry.parts.small.as_ref().map_or(&[][..], |body| &body.data);
@@ -83,11 +91,11 @@ impl Cache {
             body = Box::new(body.chain(FileReader::open(root, &self.store).ok()?));
         }
         let mut plain = UntilError(encoding.decoder(body)).take(MAX_CHECKED.get());
-        let mut check = DenialCheck { store: &self.store, is_denied: false };
+        let mut check = DenialCheck { store: &self.store, is_denied: false, size: 0 };
         let input = FileInput { reader: &mut plain, name: None, size: None };
         // Only the sink can fail.
         let _ = unixfs::add_content(input, &ChunkingOptions::default(), &mut check, &mut |_| {});
-        Some(check.is_denied)
+        Some(check)
     }
 }
 
@@ -100,6 +108,7 @@ impl<R: Read> Read for UntilError<R> {
 impl BlockSink for DenialCheck<'_> {
     fn accept(&mut self, block: Block) -> Result<(), SinkError> {
         let checked = self.store.check_not_denied(block.cid());
+        self.size += ByteCount::of(block.data()).get();
         self.is_denied |= checked.is_err();
         checked.map_err(SinkError::new)
     }

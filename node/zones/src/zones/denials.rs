@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use crate::Zones;
 use crate::cache::denied::Unchecked;
 use crate::cache::writer;
+use crate::key::Key;
 use crate::storage::detached;
 
 /// How often new responses are checked.
@@ -25,10 +26,9 @@ impl Zones {
             }
             let zones = self.clone();
             let check = move || match unchecked {
-                Unchecked::All => zones.drop_denied(),
+                Unchecked::All => zones.drop_denied(&|_| {}),
                 Unchecked::Keys(keys) => {
-                    keys.iter().for_each(|key| zones.cache.drop_if_denied(key));
-                    Ok(())
+                    keys.iter().try_for_each(|key| zones.cache.drop_if_denied(key).map(drop))
                 }
             };
             if let Ok(Err(error)) = self.cache.pool.run(check).await {
@@ -37,21 +37,30 @@ impl Zones {
         }
     }
 
-    /// Durably removes the compressed responses of denied files. Decodes all compressed responses, and blocks the thread.
+    /// Durably removes the compressed responses of denied files. Decodes all compressed responses, tells `on_progress` the
+    /// number of their plain bytes so far, and blocks the thread.
     ///
     /// # Errors
     /// The store fails.
-    pub fn drop_denied(&self) -> Result<(), pop_store::Error> {
+    pub fn drop_denied(&self, on_progress: &dyn Fn(u64)) -> Result<(), pop_store::Error> {
         let cache = &self.cache;
-        cache.entries.in_memory().iter().for_each(|entry| cache.drop_if_denied(&entry.key));
-        let visit = |found: StoredObject| {
-            cache.drop_if_denied(&detached::owner(&found.object));
+        let mut checked = Ok(0);
+        let mut check = |key: &Key| {
+            if let Ok(before) = checked {
+                checked = cache.drop_if_denied(key).map(|size| before + size);
+            }
+            checked.iter().copied().for_each(on_progress);
             if cache.entries.has_backlog() {
                 writer::save(cache);
             }
-            !cache.stop.is_cancelled()
+            checked.is_ok() && !cache.stop.is_cancelled()
         };
-        cache.entries.objects.for_each_tagged(|_| true, visit)?;
+        cache.entries.in_memory().iter().all(|entry| check(&entry.key));
+        cache
+            .entries
+            .objects
+            .for_each_tagged(|_| true, |found: StoredObject| check(&detached::owner(&found.object)))?;
+        checked?;
         writer::save(cache);
         cache.entries.objects.sync()
     }

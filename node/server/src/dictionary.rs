@@ -16,7 +16,7 @@ use pop_dag::hash::Digest;
 use pop_units::ByteCount;
 use pop_web_rules::coding_weight;
 
-pub use self::differences::{Differences, Effort, EncodedFile, PlainHashes, StoredDictionary};
+pub use self::differences::{Differences, EncodedFile, PlainHashes, StoredDictionary};
 pub use self::site_offers::{DirectoryOffers, list_directory, offer_of_site};
 
 /// The header with which a response is offered.

@@ -240,3 +240,26 @@ fn chromium_decodes_each_difference() {
     let [steps, error] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success(), "{steps}{error}{}", node.log_tail());
 }
+
+#[test]
+#[ignore = "takes a minute"]
+fn ten_thousand_invented_hashes_cause_no_difference_and_no_request_at_the_origin() {
+    let (node, _origin, requests, visitor) = start_zone(&["--compress"], "max-age=3600");
+    assert!(!visitor.clone().load(&url(3)).unwrap().data.is_empty());
+    let before = requests.load(Ordering::Relaxed);
+    let gateway = node.gateway().unwrap();
+    for number in 0..10_000 {
+        let id = url(if number % 2 == 0 { 2 } else { 5 });
+        let hash = format!("{number:A>42}A=");
+        let headers = format!(
+            "Accept-Encoding: gzip, br, dcb\r\nAvailable-Dictionary: :{hash}:\r\nDictionary-ID: \"{id}\"\r\n"
+        );
+        let sent = pop_testkit::http::send_to_host(gateway, HOST, &url(3), &headers).unwrap();
+        assert_eq!(sent.read_response().unwrap().head.header("content-encoding"), Some("br"));
+    }
+    assert_eq!(requests.load(Ordering::Relaxed), before);
+    let missed = || {
+        Ok((node.call(&["websites"])?["total"]["dictionaries_missed"].as_u64() >= Some(10_000)).then_some(()))
+    };
+    wait_for("the count", TIMEOUT, missed).unwrap();
+}

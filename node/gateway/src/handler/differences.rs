@@ -11,8 +11,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 use pop_dag::Buf;
 use pop_dag::hash::Digest;
 use pop_server::dictionary::{
-    self, AvailableDictionary, Differences, Effort, EncodedFile, PlainHashes, StoredDictionary,
-    USE_AS_DICTIONARY,
+    self, AvailableDictionary, Differences, EncodedFile, PlainHashes, StoredDictionary, USE_AS_DICTIONARY,
 };
 use pop_server::{Encoding, HandlerContext, HttpError, RareField, Route, Storable, Target, Visitor, headers};
 use pop_units::ByteCount;
@@ -151,7 +150,7 @@ impl DifferenceRequest {
             FoundFile::Unread(stored) => self.read(stored).await?,
             FoundFile::Read(file) => file,
         };
-        self.differences.make(hashes, [old, new.clone()], Effort::Quick).await
+        self.differences.make(hashes, [old, new.clone()]).await
     }
 }
 

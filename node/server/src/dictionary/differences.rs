@@ -76,15 +76,6 @@ pub struct StoredDictionary {
     pub body: Body,
 }
 
-/// How much time a job takes. Below quality 7, brotli finds few matches in a large dictionary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effort {
-    /// A request waits for it.
-    Quick,
-    /// It takes twice as long, and saves a fifteenth more.
-    Thorough,
-}
-
 #[derive(Clone)]
 struct BodyWeight;
 
@@ -157,40 +148,28 @@ impl Differences {
     }
 
     /// Returns the difference between the two files with these hashes. Equal calls share a job, which goes on if the future is dropped.
-    pub async fn make(
-        self: &Arc<Self>,
-        hashes: (Digest, Digest),
-        files: [EncodedFile; 2],
-        effort: Effort,
-    ) -> Option<Bytes> {
+    pub async fn make(self: &Arc<Self>, hashes: (Digest, Digest), files: [EncodedFile; 2]) -> Option<Bytes> {
         let own = Arc::clone(self);
         let job = tokio::spawn(async move {
             own.made.set_capacity(u64::try_from(own.memory.size() / SHARE).ok()?);
-            let run = async {
-                own.run(Arc::clone(&own.turn).acquire_owned().await.map_err(drop)?, files, effort).await
-            };
+            let run =
+                async { own.run(Arc::clone(&own.turn).acquire_owned().await.map_err(drop)?, files).await };
             own.made.get_or_insert_async(&hashes, run).await.ok()?
         });
         job.await.ok()?
     }
 
     /// Makes a difference. Fails if another attempt may succeed.
-    async fn run(
-        &self,
-        turn: OwnedSemaphorePermit,
-        files: [EncodedFile; 2],
-        effort: Effort,
-    ) -> Result<Option<Bytes>, ()> {
+    async fn run(&self, turn: OwnedSemaphorePermit, files: [EncodedFile; 2]) -> Result<Option<Bytes>, ()> {
         let decoding = self.memory.reserve(2 * (SIZES.end() >> 20)).await.ok_or(())?;
         let decode = move || files.map(|file| coding::decode(file.encoding, &file.data));
         let [Some(old), Some(new)] = spawn_blocking(decode).await.map_err(drop)? else { return Ok(None) };
         drop(decoding);
         // The encoder has both files twice, and a table whose size follows from the quality.
         let needed = |table_mib: usize| 3 * (old.len() + new.len()) + (table_mib << 20);
-        let choices = [(9, needed(32)), (7, needed(8)), (5, needed(1))]
-            .into_iter()
-            .skip(usize::from(effort == Effort::Quick));
-        let Some((quality, size)) = { choices }.find(|(_, size)| *size <= self.memory.size() / 2) else {
+        // Below 7, brotli finds few matches in a large dictionary. 9 takes twice as long, and saves a fifteenth more.
+        let mut choices = [(7, needed(8)), (5, needed(1))].into_iter();
+        let Some((quality, size)) = choices.find(|(_, size)| *size <= self.memory.size() / 2) else {
             return Ok(None);
         };
         let permit = self.memory.reserve(u64::try_from(size >> 20).map_err(drop)?).await.ok_or(())?;

@@ -126,7 +126,7 @@ async fn a_difference_is_made_once_and_only_if_it_fits_into_memory() {
             differences.hash(&files[1], None).await.unwrap().whole,
         );
         assert_eq!(hashes, (pop_dag::hash::sha256(&old), pop_dag::hash::sha256(&new)));
-        let make = || differences.make(hashes, files.clone(), Effort::Thorough);
+        let make = || differences.make(hashes, files.clone());
         let (first, second) = tokio::join!(make(), make());
         assert_eq!(
             first.as_ref().map(|body| body.len() < 200 && body[4..36] == hashes.0),

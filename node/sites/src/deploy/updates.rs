@@ -11,7 +11,7 @@ use pop_dag::hash::sha256;
 use pop_dag::unixfs::{self, Entry, EntryKind};
 use pop_rpc::SiteUpdate;
 use pop_server::Encoding;
-use pop_server::dictionary::{self, Differences, DirectoryOffers, Effort, EncodedFile, SIZES};
+use pop_server::dictionary::{self, Differences, DirectoryOffers, EncodedFile, SIZES};
 use pop_store::Store;
 use pop_units::ByteCount;
 use pop_web_rules::{RedirectRule, RulePath, RuleRequest, SiteHeaders, SiteRedirects, encode_path};
@@ -138,8 +138,7 @@ impl Sites {
             };
             let (hashes, plain) = self.with_store(read).await?;
             let files = plain.map(|data| EncodedFile { encoding: Encoding::Identity, data: data.into() });
-            file.difference =
-                cache.make(hashes, files, Effort::Thorough).await.map(|body| ByteCount::of(&body));
+            file.difference = cache.make(hashes, files).await.map(|body| ByteCount::of(&body));
         }
         Ok(changed)
     }

@@ -9,7 +9,7 @@ use pop_task::unix_seconds;
 use pop_units::{ByteCount, PricePerByte};
 
 use super::open_tx::{OpenTx, TxSelector};
-use crate::price_check::{NewPrice, NewPublication, undercut_error};
+use crate::price_check::{ComparedRoot, NewPublication, refuse_unpriced, undercut_error};
 use crate::private::PrivateContent;
 
 /// Options for committing content as a new root.
@@ -41,10 +41,10 @@ impl CommitOptions {
             if let Some(OtherAudience::Private(private)) = &self.other { private.store() } else { None };
         let publication = NewPublication { blocks: staging, ..NewPublication::pinned(root, store, private) };
         if let Some(price) = self.price {
-            let new = NewPrice { roots: &[*root], price, default: self.node_price, public };
+            let compared = ComparedRoot { root, source: store, blocks: staging, public };
             let step =
                 |first: &Cid, others: &str| format!("first run `pop price set {first} \"{price}\"{others}`");
-            new.refuse(&new.find_cheaper(root, store)?, step)?;
+            refuse_unpriced(&compared.find_unpriced(price, self.node_price)?, self.node_price, step)?;
         }
         // Without a price, a stored copy keeps its floor, so that a mistake does not give it away.
         if self.price.is_some() || !public.has(root)? {

@@ -2,6 +2,7 @@
 //! own must not share data with one that is sold for more, whichever comes first.
 
 use std::cell::RefCell;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hasher};
 
@@ -16,9 +17,6 @@ use crate::remove::list_roots;
 
 /// The size of the largest file that gives nothing away.
 const TRIVIAL: ByteCount = ByteCount::new(4);
-
-/// The number of cheaper roots that an error or a result names.
-pub const MAX_CHEAPER: usize = 20;
 
 /// The files below a root, by their sizes.
 type Files = BTreeMap<ByteCount, Vec<Cid>>;
@@ -46,48 +44,75 @@ pub struct NewPublication<'a> {
     pub private: Option<&'a Store>,
 }
 
-/// A price that roots are about to get.
+/// A root that is compared with others.
 #[derive(Clone, Copy)]
-pub struct NewPrice<'a> {
-    /// The roots.
-    pub roots: &'a [Cid],
-    /// Their price.
-    pub price: PricePerByte,
-    /// The price of the node.
-    pub default: PricePerByte,
-    /// The public store, which has all prices.
+pub struct ComparedRoot<'a> {
+    /// The root.
+    pub root: &'a Cid,
+    /// The store in which it is stored or staged.
+    pub source: &'a Store,
+    /// Its blocks in that store.
+    pub blocks: &'a dyn BlockSource,
+    /// The public store, which has all prices and the other roots.
     pub public: &'a Store,
 }
 
-impl NewPrice<'_> {
-    /// Returns the other roots without a price of their own that would still give data of `root` away for less. Its blocks are
-    /// stored or staged in `source`. Blocks the thread.
-    pub fn find_cheaper(&self, root: &Cid, source: &Store) -> Result<BTreeSet<Cid>> {
-        let mut cheaper = self.public.cheaper_roots(root, source, self.price, self.default)?;
-        let is_named = |other: &Cid| self.roots.iter().any(|own| own.hash() == other.hash());
-        cheaper.retain(|other| self.public.root_price(other).own.is_none() && !is_named(other));
-        Ok(cheaper)
+impl ComparedRoot<'_> {
+    /// Returns the published roots without a price of their own that would give its data away for less than `price`, on a node whose
+    /// price is `default`. Blocks the thread.
+    pub fn find_unpriced(&self, price: PricePerByte, default: PricePerByte) -> Result<BTreeSet<Cid>> {
+        if price <= default {
+            return Ok(BTreeSet::new());
+        }
+        let mut unpriced = self.public.published_pins()?;
+        unpriced.retain(|other| self.public.root_price(other).own.is_none());
+        self.find_sharing(unpriced)
     }
 
-    /// Fails if there are `cheaper` roots. `same_price` makes the step that gives the first one, and the others, this price.
-    pub fn refuse(
-        &self,
-        cheaper: &BTreeSet<Cid>,
-        same_price: impl FnOnce(&Cid, &str) -> String,
-    ) -> Result<()> {
-        let Some(first) = cheaper.first() else { return Ok(()) };
-        let others: String =
-            cheaper.iter().skip(1).take(MAX_CHEAPER).map(|root| format!(" --also {root}")).collect();
-        let message = format!(
-            "the price would not apply to all files, because some are in {}, at the price of the node",
-            list_roots(cheaper)
-        );
-        Err(ApiError::new(ErrorCode::Refused, message).with_hint(format!(
-            "nothing was changed; to sell these files, {}; to leave them as they are, first run `pop price set {first} \"{}\"{others}`",
-            same_price(first, &others),
-            self.default
-        )))
+    /// Returns those of some roots of the owner that have any of its blocks, or one of its files in whatever chunks. Blocks the thread.
+    pub fn find_sharing(&self, mut others: BTreeSet<Cid>) -> Result<BTreeSet<Cid>> {
+        let Self { root, source, blocks, public } = *self;
+        others.retain(|other| other.hash() != root.hash());
+        if others.is_empty() {
+            return Ok(others);
+        }
+        let mut sharing = &public.roots_with_blocks_of(root, source)? & &others;
+        let files = list_files(public, blocks, root)?;
+        let mut digests = BTreeMap::new();
+        for other in &others - &sharing {
+            for (size, theirs) in list_files(public, public, &other)? {
+                let Some(own) = files.get(&size) else { continue };
+                let own = match digests.entry(size) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(place) => place.insert(digest_all(blocks, own)?),
+                };
+                if !own.is_disjoint(&digest_all(public, &theirs)?) {
+                    sharing.insert(other);
+                    break;
+                }
+            }
+        }
+        Ok(sharing)
     }
+}
+
+/// Fails if there are `unpriced` roots, which have the price `default`. `same_price` makes the step that prices the first one, and
+/// with its second argument the others.
+pub fn refuse_unpriced(
+    unpriced: &BTreeSet<Cid>,
+    default: PricePerByte,
+    same_price: impl FnOnce(&Cid, &str) -> String,
+) -> Result<()> {
+    let Some(first) = unpriced.first() else { return Ok(()) };
+    let others: String = unpriced.iter().skip(1).map(|root| format!(" --also {root}")).collect();
+    let roots = list_roots(unpriced);
+    let message = format!(
+        "the price would not apply to all files, because some are in {roots}, at the price of the node"
+    );
+    Err(ApiError::new(ErrorCode::Refused, message).with_hint(format!(
+        "nothing was changed; to sell these files, {}; to leave them as they are, first run `pop price set {first} \"{default}\"{others}`",
+        same_price(first, &others)
+    )))
 }
 
 impl<'a> NewPublication<'a> {
@@ -186,7 +211,8 @@ impl BlockSource for CheckedReads<'_> {
     }
 }
 
-pub(crate) fn undercut_error(sold: &Cid) -> ApiError {
+/// Returns the error for a change that would give away data of the root `sold`.
+pub fn undercut_error(sold: &Cid) -> ApiError {
     ApiError::new(
         ErrorCode::Refused,
         format!("this content shares data with {sold}, which has its own price"),
@@ -216,6 +242,10 @@ fn list_files(store: &Store, blocks: &dyn BlockSource, root: &Cid) -> Result<Fil
     }
     files.retain(|size, _| *size > TRIVIAL);
     Ok(files)
+}
+
+fn digest_all(blocks: &dyn BlockSource, files: &[Cid]) -> Result<HashSet<u64>, pop_store::Error> {
+    CheckedReads::run(blocks, |blocks| files.iter().filter_map(|file| digest(blocks, file)).collect())
 }
 
 /// Returns the hash of the bytes of a file, or `None` if some are missing, and so cannot be sent either.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pop_api_error::{ApiError, Result};
 use pop_billing::money::root_prices::RootPrices;
-use pop_content::price_check::{MAX_CHEAPER, NewPrice};
+use pop_content::price_check::{ComparedRoot, refuse_unpriced, undercut_error};
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_rpc::{ErrorCode, PriceSetParams, PricedRoot, RootParams};
@@ -13,6 +13,9 @@ use pop_units::PricePerByte;
 
 use crate::follow::update_all;
 use crate::node::NodeState;
+
+/// The number of cheaper roots that a result names.
+const MAX_CHEAPER: usize = 20;
 
 /// What the methods read and change. Its functions block the thread.
 struct PriceBook {
@@ -37,8 +40,12 @@ impl PriceBook {
 
     /// Like [`Self::entry`], with the roots that have its data for less.
     fn full_entry(&self, root: Cid) -> Result<PricedRoot> {
-        let own = self.store.root_price(&root).own.unwrap_or_default();
-        let cheaper = self.store.cheaper_roots(&root, &self.store, own, self.prices.node_price())?;
+        let default = self.prices.node_price();
+        let mut cheaper = BTreeSet::new();
+        if let Some(price) = self.store.root_price(&root).own.filter(|price| !price.is_free()) {
+            cheaper = self.store.roots_with_blocks_of(&root, &self.store)?;
+            cheaper.retain(|other| self.store.root_price(other).or(default) < price);
+        }
         let cheaper = Some(cheaper.into_iter().take(MAX_CHEAPER).map(Into::into).collect());
         Ok(PricedRoot { cheaper, ..self.entry(root)? })
     }
@@ -55,15 +62,36 @@ impl PriceBook {
 
     /// Gives all roots a price, or none of them.
     fn set(&self, roots: &[Cid], price: PricePerByte) -> Result<()> {
-        let new = NewPrice { roots, price, default: self.prices.node_price(), public: &self.store };
-        let mut cheaper = BTreeSet::new();
+        let default = self.prices.node_price();
+        let mut unpriced = BTreeSet::new();
         for root in roots {
             self.check_can_have(*root, price)?;
-            let source = if self.private.contains(root)? { self.private.store() } else { None };
-            cheaper.extend(new.find_cheaper(root, source.unwrap_or(&self.store))?);
+            unpriced.extend(self.compare(root)?.find_unpriced(price, default)?);
         }
-        new.refuse(&cheaper, |first, others| format!("repeat the command with `--also {first}{others}`"))?;
+        unpriced.retain(|other| roots.iter().all(|root| root.hash() != other.hash()));
+        refuse_unpriced(&unpriced, default, |first, others| {
+            format!("repeat the command with `--also {first}{others}`")
+        })?;
         roots.iter().try_for_each(|root| Ok(self.prices.set(root, Some(price))?))
+    }
+
+    /// Fails if a published root would give away data of another one at the node's price.
+    fn check_unset(&self, root: Cid) -> Result<()> {
+        let default = self.prices.node_price();
+        let is_sold = |root: &Cid| self.store.root_price(root).own.is_some_and(|own| own > default);
+        if !is_sold(&root) || self.store.published_pins()?.iter().all(|pin| pin.hash() != root.hash()) {
+            return Ok(());
+        }
+        let sold = self.store.root_prices().into_iter().map(|(other, _)| other).filter(is_sold).collect();
+        let Some(sold) = self.compare(&root)?.find_sharing(sold)?.pop_first() else { return Ok(()) };
+        Err(undercut_error(&sold)
+            .with_hint(format!("to give the shared data away, run `pop price set {root} \"{default}\"`")))
+    }
+
+    fn compare<'a>(&'a self, root: &'a Cid) -> Result<ComparedRoot<'a>> {
+        let source = if self.private.contains(root)? { self.private.store() } else { None };
+        let source = source.unwrap_or(&self.store);
+        Ok(ComparedRoot { root, source, blocks: source, public: &self.store })
     }
 
     fn check_can_have(&self, root: Cid, price: PricePerByte) -> Result<()> {
@@ -128,6 +156,7 @@ pub(super) async fn unset(node: &NodeState, params: RootParams) -> Result<Priced
     let root = params.root.0;
     let unset = move |book: &PriceBook| {
         book.known_entry(root)?;
+        book.check_unset(root)?;
         book.prices.set(&root, None)?;
         book.entry(root)
     };

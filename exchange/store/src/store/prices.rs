@@ -216,39 +216,43 @@ impl Store {
         Ok(None)
     }
 
-    /// Returns the other roots of the owner that have data of `root` for less than `price`, on a node whose price is `default`.
-    /// The blocks of `root` must be stored or staged in `source`. Blocks the thread unless `price` is 0.
+    /// Returns the other roots of the owner that have data blocks of `root`, which must be stored or staged in `source`. Blocks the thread.
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn cheaper_roots(
-        &self,
-        root: &Cid,
-        source: &Self,
-        price: PricePerByte,
-        default: PricePerByte,
-    ) -> Result<BTreeSet<Cid>, Error> {
+    pub fn roots_with_blocks_of(&self, root: &Cid, source: &Self) -> Result<BTreeSet<Cid>, Error> {
         let inner = &*self.inner;
-        let mut cheaper = BTreeSet::new();
-        if price.is_free() {
-            return Ok(cheaper);
-        }
+        let mut found = BTreeSet::new();
         for key in ReachableBlocks::find(&[*root], &*source.inner)?.blocks.keys() {
             let mut index = inner.prices.index.lock();
             inner.update_price_index(&mut index)?;
             let others =
-                index.roots_of(key).filter(|other| **other != to_v1(root) && !cheaper.contains(*other));
+                index.roots_of(key).filter(|other| **other != to_v1(root) && !found.contains(*other));
             let others: Vec<Cid> = others.copied().collect();
             drop(index);
             for other in others {
-                if inner.owners_price(&other, default)?.is_some_and(|own| own < price)
-                    && source.inner.has_data(key)
-                {
-                    cheaper.insert(other);
+                if inner.owners_price(&other, PricePerByte::FREE)?.is_some() && source.inner.has_data(key) {
+                    found.insert(other);
                 }
             }
         }
-        Ok(cheaper)
+        Ok(found)
+    }
+
+    /// Returns the roots that are pinned, published and no copy, in CID version 1. Without a price of their own, they have the
+    /// node's. Blocks the thread.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn published_pins(&self) -> Result<BTreeSet<Cid>, Error> {
+        let inner = &*self.inner;
+        let mut pins = BTreeSet::new();
+        for root in inner.pinned_roots() {
+            if inner.prices.row(&root).floor.is_none() && inner.is_published_pin(&root)? {
+                pins.insert(root);
+            }
+        }
+        Ok(pins)
     }
 
     /// Durably records that a root is a copy for somebody else, with its lowest price. Call it before the commit, also for a free
@@ -382,6 +386,11 @@ impl StoreInner {
         Ok(())
     }
 
+    fn pinned_roots(&self) -> impl Iterator<Item = Cid> + use<> {
+        let pinned: Vec<_> = self.cache.lock().totals.pinned_ids.iter().cloned().collect();
+        pinned.into_iter().filter_map(|id| Some(to_v1(&Cid::try_from(id.as_bytes()).ok()?)))
+    }
+
     /// Returns whether a root is pinned, and published as a whole.
     fn is_published_pin(&self, root: &Cid) -> Result<bool, Error> {
         Ok(refs::load_meta(&self.state, root)?.is_some_and(|meta| meta.pinned)
@@ -447,10 +456,8 @@ impl StoreInner {
         let changed = self.prices.changed.lock().replace(HashSet::new());
         let roots = changed.unwrap_or_else(|| {
             *index = BlockIndex::default();
-            let pinned: Vec<_> = self.cache.lock().totals.pinned_ids.iter().cloned().collect();
-            let pinned = pinned.iter().filter_map(|id| Cid::try_from(id.as_bytes()).ok());
             let with_row: Vec<Cid> = self.prices.rows.read().keys().copied().collect();
-            pinned.map(|root| to_v1(&root)).chain(with_row).collect()
+            self.pinned_roots().chain(with_row).collect()
         });
         if roots.is_empty() {
             return Ok(());

@@ -252,6 +252,23 @@ fn a_price_is_refused_while_a_root_without_one_has_the_same_files() {
     };
     assert_eq!(cheaper(&["--also", &old]), serde_json::json!([]));
     assert_eq!(prices(), 3);
+    assert!(seller.call(&["price", "unset", &old]).unwrap_err().assert_code(6).contains(&new));
     seller.call(&["price", "set", &old, "0"]).unwrap();
     assert_eq!(cheaper(&[]), serde_json::json!([old]));
+}
+
+#[test]
+fn an_earlier_version_in_another_encoding_keeps_no_course_free() {
+    let seller = Node::start(&[]).unwrap();
+    let add = |flags: &[&str]| seller.call(&[&["add", "file", "--cache-rf", "0"], flags].concat());
+    let encodings: [&[&str]; 3] =
+        [&["--preserve"], &["--profile", "unixfs-v0-2015"], &["--chunker", "size-4096"]];
+    for (seed, flags) in (0..).zip(encodings) {
+        fs::write(seller.file("file"), random_bytes(8192, seed)).unwrap();
+        add(flags).unwrap();
+        assert!(
+            add(&["--price", PRICE]).unwrap_err().assert_code(6).contains("would not apply"),
+            "{flags:?}"
+        );
+    }
 }

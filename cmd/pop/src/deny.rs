@@ -84,6 +84,9 @@ fn format_result(result: &DenyResult) -> String {
         ("denied", format!("{}, {}", result.cid, format_count(result.blocks, "block"))),
         ("deleted", result.deleted.to_string()),
     ];
+    rows.extend(
+        (result.responses > 0).then(|| ("zones", format_count(result.responses, "compressed response"))),
+    );
     for (name, roots) in [("partial", &result.partial), ("removed", &result.removed)] {
         rows.extend((!roots.is_empty()).then(|| (name, lines(roots))));
     }

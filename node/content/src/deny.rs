@@ -99,7 +99,7 @@ pub fn deny(
         removed.extend(dropped.removed.into_iter().map(CidText));
     }
     removed.iter().try_for_each(|root| private.end_access(&root.0))?;
-    Ok(DenyResult { cid: cid.into(), blocks, deleted, partial, removed, warnings })
+    Ok(DenyResult { cid: cid.into(), blocks, deleted, partial, removed, responses: 0, warnings })
 }
 
 fn stores(public: &Store, private: &PrivateContent) -> Vec<Store> {

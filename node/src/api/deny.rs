@@ -19,8 +19,17 @@ pub(super) async fn deny(node: &NodeState, params: DenyParams, reporter: Reporte
         for variant in sites.find_variants(&|file| plan.contains(file)) {
             plan.add(variant)?;
         }
-        let result = denying::deny(public, &private, plan, params.shared)?;
-        zones.drop_denied(&|checked| reporter.report("check", checked, None))?;
+        let mut result = denying::deny(public, &private, plan, params.shared)?;
+        let search = zones.drop_denied(&|checked| reporter.report("check", checked, None))?;
+        result.responses = search.responses;
+        for root in search.roots {
+            if public.ref_meta(&root)?.is_some() && public.is_public(&root) {
+                let step = format!("run `pop deny {root}` too");
+                result
+                    .warnings
+                    .push(format!("a compressed form is pinned or being read, and stays public; {step}"));
+            }
+        }
         Ok(result)
     })
     .await?;

@@ -34,6 +34,7 @@ mod zones;
 
 pub use pop_config::{Zone, ZonePolicies};
 
+pub use self::cache::denied::DenialSearch;
 pub use self::cluster::members::{Asker, ClusterLinks, KnownMember, MemberOrder, Members};
 pub use self::limits::burst_queue::MAX_BURST;
 pub use self::mirror::commands::Mirrors;

@@ -72,7 +72,7 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
         wait_for("the refs of both", TIMEOUT, are_published).unwrap();
 
         // The node knows only the CID.
-        node.call(&["deny", &cid_of(&files[0])]).unwrap();
+        assert_eq!(node.call(&["deny", &cid_of(&files[0])]).unwrap()["responses"], 1);
         assert_eq!(bodies.each_ref().map(|body| is_published(body)), [false, true], "{size}");
         assert_eq!(get("/other").head.header("cache-status"), Some("pop; hit"));
         assert!(get("/later").body == bodies[0]);
@@ -82,4 +82,29 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
                 .unwrap();
         }
     }
+}
+
+#[test]
+fn a_purged_body_is_no_longer_published() {
+    let body = gzip(&random_bytes(150_000, 1));
+    let url = format!("/ipfs/{}?format=raw", cid_of(&body));
+    let headers = "Cache-Control: max-age=3600\r\nContent-Encoding: gzip\r\n";
+    let origin =
+        HttpServer::start(move |_| Reply { headers: headers.to_owned(), ..Reply::ok(body.clone()) }).unwrap();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["zone", "add", "a.test", "--origin", &origin.url(), "--share"]).unwrap();
+    let gateway = node.gateway().unwrap();
+    http::send_to_host(gateway, "a.test", "/a", "Accept-Encoding: gzip\r\n")
+        .unwrap()
+        .read_response()
+        .unwrap();
+    let wait_for_status = |status| {
+        wait_for("the status", TIMEOUT, || {
+            Ok((http::get(gateway, &url)?.head.status == status).then_some(()))
+        })
+        .unwrap();
+    };
+    wait_for_status(200);
+    node.call(&["zone", "purge", "a.test", "/a"]).unwrap();
+    wait_for_status(404);
 }

@@ -28,6 +28,8 @@ results! {
         pub partial: Vec<CidText>,
         /// The roots that were removed, because they were the content or a part of it.
         pub removed: Vec<CidText>,
+        /// The number of compressed responses that zones have dropped.
+        pub responses: u64,
         /// Where the content may remain, and what the owner must do.
         pub warnings: Vec<String>,
     }

@@ -2,17 +2,17 @@
 //!
 //! They are decoded once they are stored, so no client waits for that.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Read};
 use std::sync::atomic::Ordering;
 
 use pop_dag::unixfs::{self, ChunkingOptions, FileInput, FileReader};
-use pop_dag::{Block, BlockSink, SinkError};
+use pop_dag::{Block, BlockSink, Cid, SinkError};
 use pop_server::Encoding;
 use pop_store::Store;
 use pop_units::ByteCount;
 
-use crate::cache::{Cache, writer};
+use crate::cache::Cache;
 use crate::key::Key;
 use crate::rules::freshness::Refusal;
 use crate::storage::entry::Entry;
@@ -28,6 +28,17 @@ struct DenialCheck<'a> {
     is_denied: bool,
     /// The number of bytes of all blocks.
     size: u64,
+}
+
+/// What a search for denied responses has done.
+#[derive(Debug, Default)]
+pub struct DenialSearch {
+    /// The number of plain bytes that it has checked.
+    pub checked: u64,
+    /// The number of responses that it has removed.
+    pub responses: u64,
+    /// The refs of their bodies, which are evicted unless they are pinned or being read.
+    pub roots: BTreeSet<Cid>,
 }
 
 /// The responses that have yet to be checked.
@@ -56,10 +67,9 @@ impl Cache {
         std::mem::replace(&mut self.unchecked.lock(), Unchecked::Keys(HashSet::new()))
     }
 
-    /// Removes the complete responses for a key that are the compressed form of a denied file, with their refs, which others
-    /// could get by their own CIDs. Returns the number of plain bytes that it has checked. Blocks the thread.
-    pub(crate) fn drop_if_denied(&self, key: &Key) -> Result<u64, pop_store::Error> {
-        let mut checked = 0;
+    /// Removes the complete responses for a key that are the compressed form of a denied file, and adds to `search` what it has
+    /// done. Blocks the thread.
+    pub(crate) fn drop_if_denied(&self, key: &Key, search: &mut DenialSearch) {
         let version = self.entries.objects.withheld_version();
         for entry in self.entries.load(key) {
             let checked_at = &entry.parts.denials_checked_at;
@@ -67,18 +77,16 @@ impl Cache {
                 continue;
             }
             let Some(check) = self.decode(&entry) else { continue };
-            checked += check.size;
+            search.checked += check.size;
             if check.is_denied {
                 self.flights.set_refusal(key, Some(Refusal::Withheld));
                 self.entries.remove_body(&entry);
-                writer::save(self);
-                let roots = entry.parts.committed_roots().unwrap_or_default();
-                self.entries.objects.release(roots, ByteCount::new(u64::MAX))?;
+                search.responses += 1;
+                search.roots.extend(entry.parts.committed_roots().unwrap_or_default());
             } else {
                 checked_at.store(version, Ordering::Relaxed);
             }
         }
-        Ok(checked)
     }
 
     /// Returns `None` for a response that is plain or incomplete.

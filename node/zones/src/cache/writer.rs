@@ -11,7 +11,7 @@ use pop_units::ByteCount;
 
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::rules::freshness::Refusal;
-use crate::storage::parts::{PartSource, SMALL};
+use crate::storage::parts::PartSource;
 
 /// The number of seconds with hits after which the copy of another member's body is kept like others.
 const KEEP_COPY_AFTER: u32 = 4;
@@ -53,7 +53,8 @@ pub(crate) fn save(cache: &Cache) {
         roots.extend(parts.small.as_ref().filter(|body| body.kind == BodyKind::Public).map(ObjectBody::cid));
         roots.extend(parts.state.lock().refs().into_iter().map(|(_, root)| root));
     }
-    match saved.and(cache.entries.objects.release(roots, ByteCount::new(SMALL))) {
+    // A published body would otherwise outlast its purge, and no denial would find its compressed form.
+    match saved.and(cache.entries.objects.release(roots, ByteCount::new(u64::MAX))) {
         Err(error) if error.is_full() => cache.on_full(),
         Err(error) => tracing::warn!(error = %error_chain(&error), "cannot save the entries of zones"),
         Ok(()) => {}

@@ -7,7 +7,7 @@ use pop_task::error_chain;
 use tokio::time::sleep;
 
 use crate::Zones;
-use crate::cache::denied::Unchecked;
+use crate::cache::denied::{DenialSearch, Unchecked};
 use crate::cache::writer;
 use crate::key::Key;
 use crate::storage::detached;
@@ -26,9 +26,10 @@ impl Zones {
             }
             let zones = self.clone();
             let check = move || match unchecked {
-                Unchecked::All => zones.drop_denied(&|_| {}),
+                Unchecked::All => zones.drop_denied(&|_| {}).map(drop),
                 Unchecked::Keys(keys) => {
-                    keys.iter().try_for_each(|key| zones.cache.drop_if_denied(key).map(drop))
+                    keys.iter().for_each(|key| zones.cache.drop_if_denied(key, &mut DenialSearch::default()));
+                    Ok(())
                 }
             };
             if let Ok(Err(error)) = self.cache.pool.run(check).await {
@@ -42,26 +43,23 @@ impl Zones {
     ///
     /// # Errors
     /// The store fails.
-    pub fn drop_denied(&self, on_progress: &dyn Fn(u64)) -> Result<(), pop_store::Error> {
+    pub fn drop_denied(&self, on_progress: &dyn Fn(u64)) -> Result<DenialSearch, pop_store::Error> {
         let cache = &self.cache;
-        let mut checked = Ok(0);
+        let mut search = DenialSearch::default();
         let mut check = |key: &Key| {
-            if let Ok(before) = checked {
-                checked = cache.drop_if_denied(key).map(|size| before + size);
-            }
-            checked.iter().copied().for_each(on_progress);
+            cache.drop_if_denied(key, &mut search);
+            on_progress(search.checked);
             if cache.entries.has_backlog() {
                 writer::save(cache);
             }
-            checked.is_ok() && !cache.stop.is_cancelled()
+            !cache.stop.is_cancelled()
         };
         cache.entries.in_memory().iter().all(|entry| check(&entry.key));
         cache
             .entries
             .objects
             .for_each_tagged(|_| true, |found: StoredObject| check(&detached::owner(&found.object)))?;
-        checked?;
         writer::save(cache);
-        cache.entries.objects.sync()
+        cache.entries.objects.sync().map(|()| search)
     }
 }

@@ -20,7 +20,7 @@ use pop_rpc::RequestCounts;
 use pop_task::limiter::client_network;
 use pop_units::ByteCount;
 
-use self::batch::CountBatch;
+use self::batch::{CountBatch, PathEvent};
 use self::comparisons::Comparisons;
 pub use self::comparisons::{Comparison, Visit};
 pub use self::failures::{FailedResponse, FailureKind, Outcomes, RefusedAtLimit};
@@ -189,8 +189,8 @@ impl HostCounters {
         result: CacheResult,
         path: &str,
     ) {
-        if result == CacheResult::Hit {
-            self.in_batch(|batch| batch.add_hit(client, status, path));
+        if result == CacheResult::Hit || status.as_u16() < 400 {
+            self.in_batch(|batch| batch.add(PathEvent::Response { client, status, result }, path));
         } else {
             self.lock().count_response(client, status, result, path);
         }
@@ -262,15 +262,12 @@ impl HostCounters {
 
     /// Counts the cause of a miss, and the path of a rule for it.
     pub fn count_cause(&self, cause: MissCause, path: &str) {
-        let rule = [cause.name(), " ", path].concat();
-        let top = &mut self.lock().top;
-        top.causes.add(cause.name());
-        top.rules.add(&rule);
+        self.in_batch(|batch| batch.add(PathEvent::Cause(cause), path));
     }
 
     /// Records that a response below the path for a rule is meant for a single visitor.
     pub fn mark_personal(&self, path: &str) {
-        self.lock().comparisons.mark_personal(path);
+        self.in_batch(|batch| batch.add(PathEvent::Personal, path));
     }
 
     /// Records the start of a response that a rule for `path` could cache. Returns whether its digest is of use.
@@ -285,7 +282,7 @@ impl HostCounters {
 
     /// Returns what the responses since the start have shown, by the path for a rule.
     pub fn comparisons(&self) -> BTreeMap<String, Comparison> {
-        self.lock().comparisons.results()
+        self.complete_tally().comparisons.results()
     }
 
     /// Adds to the counts for the origin.

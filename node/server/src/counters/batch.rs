@@ -7,41 +7,56 @@ use http::StatusCode;
 use pop_rpc::RequestCounts;
 
 use super::text_counter::MAX_LENGTH;
-use super::{CacheResult, Tally};
+use super::{CacheResult, MissCause, Tally};
 
-/// The number of hits for which the tally is locked once.
-const MAX_HITS: usize = 32;
+/// The number of events for which the tally is locked once.
+const MAX_EVENTS: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct CountBatch {
     pub(super) counts: RequestCounts,
-    hits: Vec<CountedHit>,
+    /// Each with the place of its path in `paths`.
+    events: Vec<(PathEvent, Range<usize>)>,
     paths: String,
 }
 
-#[derive(Debug)]
-struct CountedHit {
-    client: Option<IpAddr>,
-    status: StatusCode,
-    /// Its place in `paths`.
-    path: Range<usize>,
+/// What is counted for a path, unless it is a failure. Those are counted at once.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PathEvent {
+    Response { client: Option<IpAddr>, status: StatusCode, result: CacheResult },
+    Cause(MissCause),
+    Personal,
 }
 
 impl CountBatch {
-    pub(super) fn add_hit(&mut self, client: Option<IpAddr>, status: StatusCode, path: &str) {
+    pub(super) fn add(&mut self, event: PathEvent, path: &str) {
         let start = self.paths.len();
-        self.paths.push_str(&path[..path.floor_char_boundary(MAX_LENGTH)]);
-        self.hits.push(CountedHit { client, status, path: start..self.paths.len() });
+        // One more byte shows the comparisons that it is too long for them.
+        self.paths.push_str(&path[..path.ceil_char_boundary(MAX_LENGTH + 1)]);
+        self.events.push((event, start..self.paths.len()));
     }
 
     pub(super) const fn is_full(&self) -> bool {
-        self.hits.len() >= MAX_HITS
+        self.events.len() >= MAX_EVENTS
     }
 
     pub(super) fn move_to(&mut self, tally: &mut Tally) {
         tally.total.add_counts(&std::mem::take(&mut self.counts));
-        for CountedHit { client, status, path } in self.hits.drain(..) {
-            tally.count_response(client, status, CacheResult::Hit, &self.paths[path]);
+        let mut rule = String::new();
+        for (event, place) in self.events.drain(..) {
+            let path = &self.paths[place];
+            match event {
+                PathEvent::Response { client, status, result } => {
+                    tally.count_response(client, status, result, path)
+                }
+                PathEvent::Cause(cause) => {
+                    rule.clear();
+                    rule.extend([cause.name(), " ", path]);
+                    tally.top.causes.add(cause.name());
+                    tally.top.rules.add(&rule);
+                }
+                PathEvent::Personal => tally.comparisons.mark_personal(path),
+            }
         }
         self.paths.clear();
     }

@@ -73,7 +73,7 @@ pub(crate) async fn retry(node: &NodeState, name: &str) -> Result<CertificateEnt
 /// Orders the certificate of a deployed site at once if it is missing or due. Returns a warning if something is still wrong.
 /// The cause can contain paths of this machine, so only a caller that `is_local` gets it.
 pub(crate) async fn after_deploy(node: &NodeState, site: &str, is_local: bool) -> Option<String> {
-    let mut entry = to_entry(node.certificates.get()?.retry(site, DEPLOY_WAIT).await?);
+    let mut entry = to_entry(node.certificates.get()?.order(site, DEPLOY_WAIT).await?);
     entry.error =
         entry.error.map(|error| if is_local { error } else { "`pop doctor` has the cause".to_owned() });
     let Finding { message, next_step, .. } = entry.problem(unix_seconds())?;

@@ -25,6 +25,7 @@ mod host_certificates;
 mod lookup;
 mod members;
 mod migrate;
+mod open_order;
 mod order;
 mod ordered_names;
 #[cfg(test)]
@@ -77,7 +78,7 @@ pub(crate) struct AcmeRenewal {
     store: Arc<CertificateStore>,
     pub(super) certificates: Certificates,
     challenges: Arc<Challenges>,
-    /// The pause of all orders after the authority has reported a rate limit or an overload.
+    /// The pause of all orders after the authority has reported a limit of the account or an overload.
     account_backoff: Arc<ArcSwap<Backoff>>,
     /// The certificates that were in the cache at the start, also those that were ordered for other sets of names.
     stored: Arc<[Certificate]>,
@@ -90,6 +91,8 @@ pub(crate) struct AcmeRenewal {
     lookups: Lookups,
     /// Whether the next order skips the delay after a failure.
     is_requested: bool,
+    /// Whether it also skips the wait for DNS. This machine's resolver may remember for an hour that a record was missing.
+    is_insisted: bool,
     /// Whether a wildcard is ordered instead, so that the name stays out of the public logs of certificates.
     is_covered: bool,
     /// The renewals for single names, which this task also runs.
@@ -142,6 +145,7 @@ impl AcmeRenewal {
             last_read: None,
             lookups: Lookups::default(),
             is_requested: false,
+            is_insisted: false,
             is_covered: false,
             hosts: HostCertificates::default(),
         };
@@ -203,6 +207,7 @@ impl AcmeRenewal {
         self.read_certificate().await;
         self.ask_for_window().await;
         self.is_requested &= self.needs_certificate();
+        self.is_insisted &= self.is_requested;
         if !self.ask_members().await || !self.is_due() {
             return;
         }
@@ -268,7 +273,9 @@ impl AcmeRenewal {
     }
 
     fn waits_for_dns(&self) -> bool {
-        (self.config.is_public || self.config.wildcard().is_some()) && self.lookups.is_waiting(Instant::now())
+        (self.config.is_public || self.config.wildcard().is_some())
+            && self.lookups.is_waiting(Instant::now())
+            && !self.is_insisted
     }
 
     /// Returns whether an order that includes this name is likely to fail.

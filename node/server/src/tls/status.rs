@@ -35,9 +35,10 @@ struct Shared {
 #[derive(Default)]
 struct Orders {
     problems: BTreeMap<String, Problem>,
-    /// The names for which a retry is requested, and those whose request the task has taken but not completed.
-    requested: BTreeSet<String>,
-    taken: BTreeSet<String>,
+    /// The names for which a retry is requested, and those whose request the task has taken but not completed. Each has
+    /// whether its order skips the wait for DNS.
+    requested: BTreeMap<String, bool>,
+    taken: BTreeMap<String, bool>,
     /// Whether orders wait, unless they are requested.
     is_held: bool,
 }
@@ -125,7 +126,18 @@ impl Certificates {
 
     /// Orders the certificate for a name as early as the limits of the authority allow, if it is missing or due. Waits up
     /// to `limit` for the outcome, and returns the status like [`Self::status`]. Dropping the future does not stop the order.
+    ///
+    /// After a reported problem, the order does not wait for the name to resolve on this machine.
     pub async fn retry(&self, name: &str, limit: Duration) -> Option<CertificateStatus> {
+        self.request(name, self.status(name).is_some_and(|status| status.error.is_some()), limit).await
+    }
+
+    /// Like [`Self::retry`], for a caller that has not changed the DNS. A name that does not resolve is not ordered.
+    pub async fn order(&self, name: &str, limit: Duration) -> Option<CertificateStatus> {
+        self.request(name, false, limit).await
+    }
+
+    async fn request(&self, name: &str, is_insisted: bool, limit: Duration) -> Option<CertificateStatus> {
         let retry = async {
             // The name of a new site arrives a moment after its deploy.
             if let Some(hosts) = self.0.hosts.get().filter(|_| self.status(name).is_none()) {
@@ -136,7 +148,9 @@ impl Certificates {
             };
             if self.status(name).is_some_and(needs_order) {
                 let ordered = self.covering_wildcard(name).unwrap_or_else(|| name.to_owned());
-                self.0.orders.send_modify(|orders| _ = orders.requested.insert(ordered.clone()));
+                self.0.orders.send_modify(|orders| {
+                    *orders.requested.entry(ordered.clone()).or_default() |= is_insisted
+                });
                 let _ =
                     self.0.orders.subscribe().wait_for(|orders| !orders.is_requested(&ordered)).await.is_ok();
             }
@@ -266,12 +280,18 @@ impl Certificates {
         self.0.hosts.get().is_some_and(|names| names.borrow().contains(name))
     }
 
-    /// Returns the wildcard that is ordered instead of a site or a zone. It covers one label.
+    /// Returns the wildcard that is ordered instead of a site or a zone. It covers one label, and nothing while it is missing
+    /// because of a problem.
     pub(super) fn covering_wildcard(&self, name: &str) -> Option<String> {
         let (label, parent) = name.split_once('.')?;
         let is_host = label != "*" && !self.0.domains.as_ref()?.iter().any(|domain| domain == name);
+        let is_issued = |wildcard: &str| {
+            let certificate = self.0.store.certificate_for(Some(wildcard));
+            certificate.is_some_and(|found| found.covers(wildcard) && SystemTime::now() < found.valid_until)
+        };
         Some(format!("*.{parent}"))
             .filter(|wildcard| is_host && self.has_host(wildcard) && !self.is_excluded(wildcard))
+            .filter(|wildcard| is_issued(wildcard) || !self.0.orders.borrow().problems.contains_key(wildcard))
     }
 
     /// Returns whether the settings exclude a site or a zone. The gateway's own domains are never excluded.
@@ -317,7 +337,7 @@ impl Certificates {
     }
 
     /// Returns the names for which a retry is requested. Their callers wait for [`Self::complete_requests`].
-    pub(super) fn take_requests(&self) -> BTreeSet<String> {
+    pub(super) fn take_requests(&self) -> BTreeMap<String, bool> {
         self.0.orders.send_modify(|orders| orders.taken = std::mem::take(&mut orders.requested));
         self.0.orders.borrow().taken.clone()
     }
@@ -330,6 +350,6 @@ impl Certificates {
 
 impl Orders {
     fn is_requested(&self, name: &str) -> bool {
-        self.requested.contains(name) || self.taken.contains(name)
+        self.requested.contains_key(name) || self.taken.contains_key(name)
     }
 }

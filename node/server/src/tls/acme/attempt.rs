@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::client::AuthorityClient;
+use super::open_order::OpenOrder;
 use super::order::{self, OrderError, store_backoff};
 use super::renewal_time::{Backoff, MAX_ACCOUNT_PAUSE};
 use super::{AcmeRenewal, renewal_info};
@@ -28,12 +29,16 @@ struct Attempt {
 impl AcmeRenewal {
     /// Orders a certificate, and records the result.
     pub(super) async fn renew(&mut self) {
-        let (mut attempt, mut is_busy) = (Attempt::default(), false);
+        let mut attempt = Attempt::default();
+        let mut is_busy = false;
+        let mut is_own_limit = false;
+        self.is_insisted = false;
         self.lookups.restart_wait(Instant::now());
         let note = self.shared.note_for_file();
         let order = async {
             match self.order(&mut attempt).await {
                 Err(error) if order::forget_unknown_account(&error, &self.cache) => {
+                    self.forget_order();
                     attempt = Attempt::default();
                     self.order(&mut attempt).await
                 }
@@ -41,9 +46,18 @@ impl AcmeRenewal {
             }
         };
         let result = match timeout(ORDER_TIMEOUT, order).await {
-            Ok(Ok(pem)) => self.install(&(note + &pem)),
+            Ok(Ok(pem)) => {
+                let installed = self.install(&(note + &pem));
+                self.forget_order();
+                installed
+            }
+            Ok(Err(OrderError::Processing { pause })) => {
+                self.backoff = self.backoff.while_processing(pause, SystemTime::now());
+                return store_backoff(&self.cache, &self.backoff);
+            }
             Ok(Err(error)) => {
                 is_busy = error.is_busy();
+                is_own_limit = error.is_limit_on(&self.config.domains);
                 Err(attempt.first_error.map(|first| first + "; ").unwrap_or_default() + &error.reason())
             }
             Err(_) => Err(format!("timeout after {} s", ORDER_TIMEOUT.as_secs())),
@@ -62,7 +76,7 @@ impl AcmeRenewal {
             Err(reason) => {
                 let pause = attempt.client.and_then(|client| client.requested_pause());
                 let pause = pause.or(is_busy.then_some(Duration::ZERO));
-                if let Some(pause) = pause {
+                if let Some(pause) = pause.filter(|_| !is_own_limit) {
                     let pause = Some(pause.min(MAX_ACCOUNT_PAUSE));
                     let account = Backoff::none(String::new()).after_failure(reason.clone(), pause, now);
                     store_backoff(&self.cache.for_account(), &account);
@@ -78,12 +92,24 @@ impl AcmeRenewal {
         }
     }
 
-    /// Orders a certificate. After a failed validation, the next order uses the other challenge: at once in the first attempt
+    fn forget_order(&self) {
+        if let Err(error) = self.cache.remove_order() {
+            warn!(error = error_chain(&error), "cannot remove an order that has ended");
+        }
+    }
+
+    /// Resumes the stored order, or orders a certificate. After a failed validation, the next order uses the other challenge: at once in the first attempt
     /// and in a requested one, if the limit of the authority allows it.
     async fn order(&mut self, attempt: &mut Attempt) -> Result<String, OrderError> {
         let tries_both = std::mem::take(&mut self.is_requested) || self.backoff.failures == 0;
         let client = attempt.client.insert(AuthorityClient::new(self.config.load_roots()?, &self.provider)?);
         let account = order::load_or_create_account(&self.config, &self.cache, client).await?;
+        if let Some(open) = OpenOrder::read(&self.config, &self.cache) {
+            if let Some(pem) = open.resume(&account).await? {
+                return Ok(pem);
+            }
+            self.forget_order();
+        }
         let mut is_https_closed = false;
         loop {
             // An order counts as failed until it has succeeded, because the process can end before it knows.
@@ -95,13 +121,13 @@ impl AcmeRenewal {
                 self.current.as_ref().and_then(|current| renewal_info::certificate_id(&current.certificate));
             let prefers_http = self.backoff.prefers_http;
             let result =
-                order::order_certificate(&self.config, &account, &self.challenges, replaces, prefers_http)
+                order::validated_order(&self.config, &account, &self.challenges, replaces, prefers_http)
                     .await;
             let Err(error @ OrderError::Validation { has_alternative: true, .. }) = result else {
                 if is_https_closed && result.is_ok() {
                     self.certificates.closed_port().set();
                 }
-                return result;
+                return OpenOrder::finalize(result?, &self.config, &self.cache).await;
             };
             is_https_closed = matches!(error, OrderError::Validation { port: 443, is_unreachable: true, .. });
             self.backoff.prefers_http = !prefers_http;

@@ -99,8 +99,13 @@ fn respond(base: &str, path: &str, rejection: &Rejection) -> http::Result<http::
         http::Response::builder().header("replay-nonce", "n").header("location", format!("{base}/1"));
     let url = |name: &str| format!("{base}/{name}");
     let (response, body) = if path == "/order" {
-        let problem = json!({ "type": format!("urn:ietf:params:acme:error:{}", rejection.problem) });
+        let (kind, detail) = rejection.problem.split_once(": ").unwrap_or((rejection.problem, ""));
+        let problem = json!({ "type": format!("urn:ietf:params:acme:error:{kind}"), "detail": detail });
         (response.status(rejection.status).header("retry-after", &rejection.retry_after), problem)
+    } else if path == "/slow" {
+        let status = if rejection.problem == "invalid" { "invalid" } else { "processing" };
+        let order = json!({ "status": status, "authorizations": [], "finalize": url("finalize") });
+        (response.header("retry-after", "150"), order)
     } else {
         (
             response,
@@ -231,4 +236,74 @@ async fn reserved_and_excluded_names_are_not_ordered() {
         assert!(status("nas.local").error.unwrap().contains("private"));
         assert_eq!(status("a.b.example.net").state, crate::CertificateState::Excluded);
     }
+}
+
+#[tokio::test]
+async fn only_a_limit_of_the_account_pauses_other_names() {
+    for (problem, orders) in [
+        (
+            r#"rateLimited: too many certificates (50) already issued for "busy.example" in the last 168h0m0s"#,
+            2,
+        ),
+        ("rateLimited: too many certificates (5) already issued for this exact set of identifiers", 2),
+        (r#"rateLimited: too many failed authorizations (5) for "pr-1.busy.example" in the last 1h0m0s"#, 2),
+        (r#"rateLimited: too many certificates (50) already issued for "usy.example""#, 1),
+        ("rateLimited: too many new orders (300) from this account in the last 3h0m0s", 1),
+    ] {
+        let authority = RejectingAuthority::start(429, problem, "12120").await;
+        let (_, wait) = authority.start_node("pr-1.busy.example", &AcmeOptions::default()).await;
+        assert!(wait > 12_000, "{problem}");
+        authority.start_node("www.other.example", &AcmeOptions::default()).await;
+        assert_eq!(authority.orders(), orders, "{problem}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_retry_after_a_reported_problem_orders_a_name_that_does_not_resolve() {
+    const UNRESOLVED: &str = "www.example.org";
+    let authority = RejectingAuthority::start(403, "rejectedIdentifier", "").await;
+    let mut node = authority.node(UNRESOLVED, &AcmeOptions::default());
+    node.config.is_public = true;
+    let certificates = node.certificates.clone();
+    let requests = async {
+        certificates.retry(UNRESOLVED, ORDER_TIMEOUT).await.unwrap();
+        certificates.order(UNRESOLVED, ORDER_TIMEOUT).await.unwrap();
+        let before = authority.orders();
+        certificates.retry(UNRESOLVED, ORDER_TIMEOUT).await.unwrap();
+        [before, authority.orders()]
+    };
+    tokio::select! {
+        biased;
+        orders = requests => assert_eq!(orders, [0, 1]),
+        () = node.run(CancellationToken::new()) => panic!("the task does not end"),
+    }
+}
+
+#[tokio::test]
+async fn a_stored_order_is_resumed_until_it_is_invalid() {
+    for (state, orders, has_order) in [("processing", 0, true), ("invalid", 1, false)] {
+        let authority = RejectingAuthority::start(403, state, "").await;
+        let node = authority.node(NAME, &AcmeOptions::default());
+        let url = format!("{}/slow", authority.url);
+        let order = json!({ "request": node.config.request(), "url": url, "key": "", "finalized": SystemTime::now() });
+        node.cache.store_order(order.to_string().as_bytes()).unwrap();
+        let (node, wait) = authority.start_node(NAME, &AcmeOptions::default()).await;
+        assert_eq!((authority.orders(), node.cache.read_order().unwrap().is_some()), (orders, has_order));
+        assert_eq!(node.problem().is_none() && (140..=150).contains(&wait), has_order, "{wait}");
+    }
+}
+
+#[tokio::test]
+async fn a_wildcard_that_fails_covers_no_name() {
+    let authority = RejectingAuthority::start(403, "rejectedIdentifier", "").await;
+    let mut node = authority.node(NAME, &AcmeOptions::default());
+    follow(&mut node, &["*.lan.example.org", "nas.lan.example.org"]);
+    let certificates = node.certificates.clone();
+    let status = || certificates.status("nas.lan.example.org").unwrap();
+    assert_eq!(status().covered_by.as_deref(), Some("*.lan.example.org"));
+    for _ in 0..2 {
+        renew_all(&mut node).await;
+    }
+    assert_eq!(status().covered_by, None);
+    assert!(status().error.unwrap().contains("rejectedIdentifier"));
 }

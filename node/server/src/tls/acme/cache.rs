@@ -107,6 +107,26 @@ impl AcmeCache {
         with_file(&path, || if_exists(std::fs::remove_file(&path))).map(drop)
     }
 
+    fn order_path(&self) -> PathBuf {
+        self.folder.join(format!("{}order.json", self.prefix))
+    }
+
+    /// Reads the finalized order with its key; `None` if there is none.
+    pub(super) fn read_order(&self) -> Result<Option<Vec<u8>>, TlsError> {
+        read_if_exists(&self.order_path())
+    }
+
+    /// Stores that order.
+    pub(super) fn store_order(&self, json: &[u8]) -> Result<(), TlsError> {
+        write_atomically(&self.order_path(), json)
+    }
+
+    /// Removes that order, if there is one.
+    pub(super) fn remove_order(&self) -> Result<(), TlsError> {
+        let path = self.order_path();
+        with_file(&path, || if_exists(std::fs::remove_file(&path))).map(drop)
+    }
+
     /// Reads the open challenges in the file with this name; `None` if there never were any.
     pub(super) fn read_challenges(&self, file: &str) -> Result<Option<Vec<u8>>, TlsError> {
         read_if_exists(&self.folder.join(file))

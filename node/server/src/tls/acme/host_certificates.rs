@@ -41,7 +41,10 @@ impl HostCertificates {
         let requested = main.certificates.take_requests();
         self.update_names(main);
         for renewal in self.domains.values_mut().chain(self.hosts.values_mut()).chain([&mut *main]) {
-            renewal.is_requested |= renewal.config.domains.iter().any(|name| requested.contains(name));
+            for is_insisted in renewal.config.domains.iter().filter_map(|name| requested.get(name)) {
+                renewal.is_requested = true;
+                renewal.is_insisted |= is_insisted;
+            }
         }
         self.renew_domains(main).await;
         for (name, renewal) in look_up_all(&mut self.hosts).await {
@@ -110,10 +113,13 @@ impl HostCertificates {
     }
 }
 
-/// Returns the renewals in the order of their turns: a name that keeps failing must not use up the limits of the account.
+/// Returns the renewals in the order of their turns. Neither new names nor one that keeps failing must use up the limits of
+/// the account before a certificate in use is renewed.
 fn by_urgency(renewals: &mut BTreeMap<String, AcmeRenewal>) -> Vec<(&String, &mut AcmeRenewal)> {
     let mut sorted: Vec<_> = renewals.iter_mut().collect();
-    sorted.sort_by_key(|(_, renewal)| (!renewal.is_requested, renewal.backoff.failures));
+    sorted.sort_by_key(|(_, renewal)| {
+        (renewal.current.is_none(), !renewal.is_requested, renewal.backoff.failures)
+    });
     sorted
 }
 
@@ -146,6 +152,7 @@ fn renewal_for(name: &str, main: &AcmeRenewal) -> AcmeRenewal {
         last_read: None,
         lookups: Lookups::default(),
         is_requested: false,
+        is_insisted: false,
         is_covered: false,
         hosts: HostCertificates::default(),
     };

@@ -1,4 +1,4 @@
-//! A certificate order: account, challenges and issuance.
+//! A certificate order up to its finalization: the account and the challenges.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,7 +10,6 @@ use instant_acme::{
 };
 use pop_http::server::TlsError;
 use pop_os::text::error_chain;
-use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tracing::warn;
 
 use super::cache::AcmeCache;
@@ -19,8 +18,7 @@ use super::client::AuthorityClient;
 use super::config::AcmeConfig;
 use super::renewal_time::Backoff;
 
-/// The policy for polling the validation of challenges and the issued certificate. The first visitor waits for both. The
-/// delay doubles after each poll.
+/// The policy for polling the validation of challenges. The first visitor waits for it. The delay doubles after each poll.
 const POLL_POLICY: RetryPolicy =
     RetryPolicy::new().initial_delay(Duration::from_millis(25)).timeout(Duration::from_secs(120));
 /// The profile that Let's Encrypt requires for IP addresses.
@@ -34,6 +32,8 @@ pub(super) enum OrderError {
     Request(#[from] instant_acme::Error),
     #[error("validation of {domain} failed on port {port}: {reason}")]
     Validation { domain: String, port: u16, reason: String, has_alternative: bool, is_unreachable: bool },
+    #[error("validation of {domain} failed because of its DNS records: {reason}")]
+    Records { domain: String, reason: String },
     #[error("the authorization for {domain} is {}", status_name(.status))]
     Authorization { domain: String, status: AuthorizationStatus },
     #[error("the authority offers no challenge for {domain} that this node can answer")]
@@ -46,6 +46,8 @@ pub(super) enum OrderError {
     ExternalAccount,
     #[error("the order is {}", status_name(.status))]
     Status { status: OrderStatus },
+    #[error("the authority has not issued the certificate yet")]
+    Processing { pause: Duration },
     #[error("cannot create a key or a certificate request")]
     Key(#[from] rcgen::Error),
     #[error(transparent)]
@@ -60,6 +62,16 @@ impl OrderError {
     /// Returns whether the authority wants no further request now.
     pub(super) fn is_busy(&self) -> bool {
         matches!(self, Self::Request(error) if is_busy(error))
+    }
+
+    /// Returns whether the authority has named a limit on one of these names, on their domain, or on this set of them. Other
+    /// names are then not affected. Each name of that domain learns of the limit by an order of its own, which costs nothing.
+    pub(super) fn is_limit_on(&self, names: &[String]) -> bool {
+        let Self::Request(error @ instant_acme::Error::Api(problem)) = self else { return false };
+        let detail = problem.detail.as_deref().unwrap_or_default();
+        let is_own =
+            |quoted: &str| names.iter().any(|name| format!(".{name}").ends_with(&format!(".{quoted}")));
+        has_type(error, "rateLimited") && (detail.contains("exact set") || detail.split('"').any(is_own))
     }
 
     /// Returns the message with its causes, and what a failed validation needs.
@@ -80,24 +92,18 @@ fn status_name(status: &impl fmt::Debug) -> String {
     format!("{status:?}").to_ascii_lowercase()
 }
 
-/// Orders a certificate, which `replaces` an earlier one, and returns its key and chain in PEM. `prefers_http` selects
+/// Returns a validated order for a certificate, which `replaces` an earlier one. `prefers_http` selects
 /// the challenge if the authority offers both. If the future is dropped, the order is not cancelled, but expires at the certificate authority.
-pub(super) async fn order_certificate(
+pub(super) async fn validated_order(
     config: &AcmeConfig,
     account: &Account,
     challenges: &Challenges,
     replaces: Option<CertificateIdentifier<'static>>,
     prefers_http: bool,
-) -> Result<String, OrderError> {
+) -> Result<Order, OrderError> {
     let mut order = create_order(config, account, replaces).await?;
     complete_challenges(&mut order, &config.domains, challenges, prefers_http).await?;
-    let key = KeyPair::generate()?;
-    let mut params = CertificateParams::new(config.domains.clone())?;
-    params.distinguished_name = DistinguishedName::new();
-    let request = params.serialize_request(&key)?;
-    order.finalize_csr(request.der()).await?;
-    let chain = order.poll_certificate(&POLL_POLICY).await?;
-    Ok(format!("{}{chain}", key.serialize_pem()))
+    Ok(order)
 }
 
 /// Creates an order for the configured names and profile.
@@ -223,8 +229,11 @@ async fn find_failed_challenge(order: &mut Order, has_alternative: bool) -> Opti
             };
             let reason = problem.detail.clone().unwrap_or_else(|| problem.to_string());
             // Pebble reports this with the type `unauthorized`.
-            let is_unreachable = problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:connection")
-                || reason.starts_with("Failed to connect");
+            let is_unreachable = is_problem(problem, "connection") || reason.starts_with("Failed to connect");
+            // The other challenge would fail alike, and the ports are not the cause.
+            if ["caa", "dns"].iter().any(|name| is_problem(problem, name)) && port != DNS_PORT {
+                return Some(OrderError::Records { domain, reason });
+            }
             return Some(OrderError::Validation { domain, port, reason, has_alternative, is_unreachable });
         }
     }
@@ -294,6 +303,9 @@ pub(super) fn store_backoff(cache: &AcmeCache, backoff: &Backoff) {
 
 /// Returns whether an error is a problem of this type (RFC 8555, section 6.7).
 fn has_type(error: &instant_acme::Error, name: &str) -> bool {
-    let instant_acme::Error::Api(problem) = error else { return false };
+    matches!(error, instant_acme::Error::Api(problem) if is_problem(problem, name))
+}
+
+fn is_problem(problem: &instant_acme::Problem, name: &str) -> bool {
     problem.r#type.as_deref().and_then(|name| name.strip_prefix("urn:ietf:params:acme:error:")) == Some(name)
 }

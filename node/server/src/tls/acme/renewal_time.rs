@@ -17,8 +17,8 @@ const MAX_FAILURES: u32 = 5;
 const FAILURE_COST: Duration = Duration::from_secs(3600 / 5);
 /// The number of those failures that are kept for a retry on request, which tries both challenges.
 const RESERVED_FAILURES: u32 = 2;
-/// The longest pause for all orders of the account, which is the period of Let's Encrypt's limit on orders. Longer pauses come
-/// from limits on one name or domain, and must not keep other names from being renewed.
+/// The longest pause for all orders of the account, which is the period of Let's Encrypt's limit on orders. A longer one may
+/// come from a limit on one name that the authority has not named, and must not keep other names from being renewed.
 pub(super) const MAX_ACCOUNT_PAUSE: Duration = Duration::from_secs(3 * 3600);
 /// The longest pause that an authority can ask for. Those of Let's Encrypt's weekly limits are shorter.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -65,6 +65,11 @@ impl Backoff {
             prefers_http: self.prefers_http,
             ..Self::none(self.request.clone())
         }
+    }
+
+    /// Returns the state while the authority works on a finalized order, which is polled again after `pause`.
+    pub(super) fn while_processing(&self, pause: Duration, now: SystemTime) -> Self {
+        Self { failures: 0, until: now + pause.min(MAX_RETRY), paused_until: None, ..self.clone() }
     }
 
     /// Returns the state after one more failure. `pause` is the time for which the authority has asked.

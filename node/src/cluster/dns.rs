@@ -2,6 +2,7 @@
 
 mod answered;
 mod cut_off;
+mod own_addresses;
 mod sockets;
 
 use std::net::{IpAddr, SocketAddr};
@@ -51,6 +52,7 @@ pub(super) async fn start(node: &NodeState, tasks: &mut Tasks) -> Result<(), Dae
     tasks.spawn_endless("health checks", follow_members(node.clone(), Arc::clone(&server)));
     node.dns.server.get_or_init(|| server);
     answered::serve(node);
+    own_addresses::serve(node);
     Ok(())
 }
 
@@ -208,6 +210,7 @@ async fn follow_members(node: NodeState, server: Arc<NameServer>) {
     let (mut checks, mut ticks, mut changed) =
         (HealthChecks::default(), interval(HealthChecks::INTERVAL), node.records.subscribe_lasting());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut dead = Vec::new();
     loop {
         let (name, members) = (name(&node), node.roster.members());
         let public = PublicAddresses::new(&members);
@@ -221,7 +224,11 @@ async fn follow_members(node: NodeState, server: Arc<NameServer>) {
             address: address.ip(),
             // Behind a NAT, a node may not reach its own public address.
             is_alive: !node.dns.cut_off.borrow().contains(&member.profile.name)
-                && if member.is_own { node.is_ready() } else { checks.is_alive(&address) },
+                && if member.is_own {
+                    node.is_ready() && !dead.contains(&address.ip())
+                } else {
+                    checks.is_alive(&address)
+                },
         };
         let zone = |name: &String| {
             DnsZone::new(name, &name_servers(&members), &endpoints.map(endpoint).collect::<Vec<_>>())
@@ -234,7 +241,13 @@ async fn follow_members(node: NodeState, server: Arc<NameServer>) {
                 let secure: Vec<_> = others.clone().filter(|member| member.profile.has_https).flat_map(gateways).collect();
                 let https_port = |address: &SocketAddr| secure.contains(address).then_some(HTTPS_PORT);
                 checks.check(&others.clone().flat_map(gateways).collect::<Vec<_>>(), https_port).await;
-                node.dns.failing.send_replace(others.flat_map(|member| failing_addresses(member, public, &checks)).collect());
+                let mut failing: Vec<_> = others.flat_map(|member| failing_addresses(member, public, &checks)).collect();
+                dead.clear();
+                if let Some(own) = members.iter().find(|member| member.is_own && name.is_some()) {
+                    dead = own_addresses::find_dead(&node, &members, &gateways(own)).await;
+                    failing.extend(dead.iter().map(|address| (own.profile.name.clone(), *address)));
+                }
+                node.dns.failing.send_replace(failing);
                 let is_alive = |member: &RosterEntry| gateways(member).iter().any(|address| checks.is_answering(address));
                 node.dns.cut_off.send_replace(cut_off::find(&node, &members, is_alive).await);
             }

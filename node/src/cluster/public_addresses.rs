@@ -14,11 +14,21 @@ use pop_trade::{MemberProfile, RosterEntry};
 pub(super) struct PublicAddresses {
     /// Whether visitors expect HTTPS, because a name server has it.
     needs_https: bool,
+    /// Whether any member has a public address. Visitors then come from the internet, and reach no private one.
+    needs_public: bool,
 }
 
 impl PublicAddresses {
     pub(super) fn new(members: &[RosterEntry]) -> Self {
-        Self { needs_https: members.iter().any(|member| member.profile.has_dns && member.profile.has_https) }
+        Self::of_profiles(members.iter().map(|member| &member.profile))
+    }
+
+    fn of_profiles<'a>(profiles: impl Iterator<Item = &'a MemberProfile> + Clone) -> Self {
+        let needs_https = profiles.clone().any(|profile| profile.has_dns && profile.has_https);
+        let any = Self { needs_https, needs_public: false };
+        let needs_public =
+            profiles.flat_map(|profile| any.of(profile)).any(|address| is_public_address(address.ip()));
+        Self { needs_public, ..any }
     }
 
     /// Returns the addresses to which visitors are sent for a member, with its port for plain HTTP.
@@ -26,7 +36,9 @@ impl PublicAddresses {
         // A gateway for a home network has neither port 80 nor a location.
         let port = profile.http_port.filter(|port| *port == 80 || profile.location.is_some());
         let port = port.filter(|_| profile.has_https || !self.needs_https);
-        profile.gateway_addresses.iter().filter_map(|ip| Some(SocketAddr::new(*ip, port?))).collect()
+        let usable =
+            profile.gateway_addresses.iter().filter(|ip| !self.needs_public || is_public_address(**ip));
+        usable.filter_map(|ip| Some(SocketAddr::new(*ip, port?))).collect()
     }
 
     /// Returns the next step for a member that looks like a public server, but gets no visitors.
@@ -107,6 +119,26 @@ mod tests {
     }
 
     #[test]
+    fn private_addresses_count_only_while_no_member_serves_at_a_public_one() {
+        let member = |addresses: &str, http_port| MemberProfile {
+            gateway_addresses: addresses.split(' ').map(|address| address.parse().unwrap()).collect(),
+            http_port,
+            ..MemberProfile::default()
+        };
+        for (other, expected) in [
+            (member("10.0.0.2", Some(80)), "10.0.0.1 fd00::1 10.0.0.2"),
+            (member("10.0.0.2 11.0.0.2", Some(80)), "11.0.0.2"),
+            (member("11.0.0.2", None), "10.0.0.1 fd00::1"),
+        ] {
+            let members = [member("10.0.0.1 fd00::1", Some(80)), other];
+            let public = PublicAddresses::of_profiles(members.iter());
+            let all =
+                members.iter().flat_map(|member| public.of(member)).map(|address| address.ip().to_string());
+            assert_eq!(Vec::from_iter(all).join(" "), expected);
+        }
+    }
+
+    #[test]
     fn a_member_without_https_is_left_out_and_only_a_server_gets_advice() {
         let server = MemberProfile {
             addresses: addresses(),
@@ -122,7 +154,7 @@ mod tests {
             (&home, true, 0, false),
             (&secure, true, 3, false),
         ] {
-            let public = PublicAddresses { needs_https };
+            let public = PublicAddresses { needs_https, needs_public: true };
             assert_eq!(
                 (public.of(profile).len(), public.advice(profile).is_some()),
                 (count, has_advice),

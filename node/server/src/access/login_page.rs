@@ -28,8 +28,20 @@ const INVALID: &str = "this login is wrong, has expired, was removed or is for a
 /// Returns the refusal of a request without a valid token. It is no redirect, which a service worker could not follow.
 pub(super) fn login_needed(request: &HeaderMap) -> HttpError {
     let message = if sent_tokens(request).next().is_some() { INVALID } else { "this site needs a login" };
-    let error = unauthorized(message);
+    let mut error = unauthorized(message);
+    if !is_from_browser(request) {
+        // Clients of calendars and feeds send a password only after this.
+        error.headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="pop""#));
+    }
     if accepts_html(request) { with_page(error, None, None) } else { error }
+}
+
+/// Returns whether a browser has sent a request. It would show a dialog for a password, and keep that after the logout. Node.js
+/// sends `Sec-Fetch-Mode` too, so that does not count. WebSockets have only `Origin`, and older browsers the last header.
+pub(crate) fn is_from_browser(request: &HeaderMap) -> bool {
+    ["sec-fetch-site", "origin", "upgrade-insecure-requests"]
+        .into_iter()
+        .any(|name| request.contains_key(name))
 }
 
 /// Returns the answer for a browser without a login that updates a service worker. After a refusal it would keep the application's
@@ -93,7 +105,7 @@ fn is_from_other_origin(head: &Parts, visitor: &Visitor) -> bool {
 
 fn unauthorized(message: &str) -> HttpError {
     HttpError::new(StatusCode::UNAUTHORIZED, message)
-        .with_hint("open the link that you have got from its owner, or send the header Pop-Token")
+        .with_hint("open the link that you have got from its owner, or send the token as a password or in the header Pop-Token")
         .with_header(header::WWW_AUTHENTICATE, HeaderValue::from_static("Pop-Token"))
 }
 

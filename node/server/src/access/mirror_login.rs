@@ -1,4 +1,4 @@
-//! The logins of the clients of mirrors, which can send a user's token only in `Authorization`.
+//! The logins of the clients of mirrors, calendars and feeds, which can send a user's token only in `Authorization`.
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 

@@ -90,7 +90,9 @@ impl Access {
             return Err(unavailable("this server does not know who may read this site"));
         }
         let scheme = guard.realm.scheme;
-        if scheme != LoginScheme::Page {
+        // A browser would send a password that it has once learned with the forms of any other site.
+        let takes_password = self.login_start.is_some() && !login_page::is_from_browser(&head.headers);
+        if scheme != LoginScheme::Page || takes_password {
             mirror_login::move_token(sources, &mut head.headers);
         }
         let path = SpelledPath::new(head.uri.path());

@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use pop_testkit::{HttpServer, Node, Reply, random_bytes, wait_for};
 
 use super::{add_user, has_block, open, pop, status, visit};
@@ -417,4 +418,30 @@ fn a_request_that_waits_for_the_catch_up_passes_the_entries_that_the_member_has_
     signal(home.pid().unwrap(), "-CONT");
     let head = read_head(&held);
     assert!(head.starts_with("HTTP/1.1 401"), "{head}");
+}
+
+#[test]
+fn a_program_logs_in_with_its_token_as_a_password_and_a_browser_does_not() {
+    let (origin, heads) = start_origin();
+    let node = Node::start(&GATEWAY).unwrap();
+    pop(&node, &format!("zone add a.example --origin {} --login", origin.url()));
+    let user = add_user(&node, "a.example", "anna");
+    let basic =
+        |password: &str| format!("authorization: Basic {}", BASE64_STANDARD.encode(format!("x:{password}")));
+    let login = basic(user.split_once(": ").unwrap().1);
+    let browser = "sec-fetch-site: cross-site";
+    let has_challenge =
+        |headers: &[&str]| visit(&node, "a.example/feed", headers).head.text.contains("Basic realm");
+    assert_eq!([has_challenge(&[]), has_challenge(&[browser])], [true, false]);
+    let cases: [&[&str]; 3] = [&[&login], &[&login, browser], &[&basic("other")]];
+    assert_eq!(cases.map(|headers| status(&node, "PROPFIND a.example/feed", headers)), [200, 401, 401]);
+    // The application's own login passes beside the header.
+    assert_eq!(status(&node, "PROPFIND a.example/feed", &[&user, &basic("other")]), 200);
+    let heads = heads.lock().unwrap();
+    let seen = Vec::from_iter(
+        heads
+            .iter()
+            .map(|head| ["remote-user: anna", "authorization", "pop-token"].map(|line| head.contains(line))),
+    );
+    assert_eq!(seen, [[true, false, false], [true, true, false]]);
 }

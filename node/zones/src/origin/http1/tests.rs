@@ -31,6 +31,10 @@ fn a_connection_is_kept_only_after_an_end_without_doubt() {
         ("HTTP/1.1 200 OK|Content-Length: 2|Content-Length: 3||abc", None),
         ("HTTP/1.1 200 OK|Content-Length: +2||ab", None),
         ("HTTP/1.1 200 OK|Content-Length: 3||ab", None),
+        (
+            "HTTP/1.1 200 OK|Transfer-Encoding: ä, chunked||0",
+            Some("200 transfer-encoding: ä, chunked|0 closed"),
+        ),
         ("HTTP/1.1 200 OK||ab", Some("200 ab closed")),
         ("HTTP/1.0 204 X||", Some("204  closed")),
         ("HTTP/1.0 304 X|Connection: Keep-Alive||x", Some("304 connection: Keep-Alive| kept")),

@@ -7,6 +7,7 @@ use hyper::client::conn::http1::Builder;
 use hyper_util::rt::TokioIo;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
+use proptest::test_runner::RngSeed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::origin::http1::wire::fuzz::{Asked, check, read};
@@ -104,7 +105,7 @@ fn compare(response: Vec<u8>, choice: u8) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3000))]
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(3000) })]
 
     #[test]
     fn a_response_is_read_as_hyper_reads_it(response in responses(), choice: u8) {

@@ -132,7 +132,9 @@ impl Framing {
         match *name {
             header::CONTENT_LENGTH => self.length.add(line),
             header::TRANSFER_ENCODING => {
-                self.is_chunked = items(line).next_back().map(|last| last.eq_ignore_ascii_case(b"chunked"));
+                self.is_chunked = items(line)
+                    .next_back()
+                    .map(|last| last.eq_ignore_ascii_case(b"chunked") && line.as_bytes().is_ascii());
             }
             header::CONNECTION => {
                 for item in items(line) {

@@ -22,7 +22,7 @@ pub const POLICY: HeaderValue =
 pub const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 
 /// Returns the page for an error response.
-pub(crate) fn error_page(status: StatusCode, message: &str, hint: &str) -> Html {
+pub fn error_page(status: StatusCode, message: &str, hint: &str) -> Html {
     let reason = status.canonical_reason().unwrap_or("Refused");
     let title = format!("{} {reason}", status.as_u16());
     layout(

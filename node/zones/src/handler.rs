@@ -4,6 +4,7 @@ mod admission;
 mod comparison;
 mod dictionary;
 mod hit;
+mod outage_page;
 mod purge_request;
 mod relay;
 mod stream_compression;
@@ -148,7 +149,13 @@ impl Handler {
             encoding.on_response(&self.cache, response)
         });
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
-        admission::with_cookies(self.report(result, trace, &request.rule, target.path(), cause), cookies)
+        let is_outage =
+            result.as_ref().is_err_and(|failure| outage_page::is_wanted(failure, &request.headers));
+        let mut response = self.report(result, trace, &request.rule, target.path(), cause);
+        if is_outage {
+            outage_page::insert(&mut response);
+        }
+        admission::with_cookies(response, cookies)
     }
 
     pub(crate) async fn send(

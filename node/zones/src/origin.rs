@@ -16,6 +16,7 @@ mod proxy;
 mod replay;
 mod request;
 mod request_body;
+mod restart;
 mod tls;
 mod turns;
 
@@ -242,13 +243,7 @@ async fn try_origins(
         let Some(origin) = zone.origins.get(turn.index) else { break };
         let started = Instant::now();
         let result = if zone.source.is_http() {
-            let (server, target) = zone.address_at(turn.index, request.target.as_str())?;
-            let login = request.login.as_ref();
-            let sent = OriginRequest { head, server, target: &target, login, is_for_client: true };
-            // Members may ask a holder about its interim responses.
-            let state = (zone.role == Role::Holder).then_some(&*zone.state);
-            exchange(client, sent, body, Patience { started, silence, may_repeat: is_read, zone: state })
-                .await
+            ask_web_server(client, request, turn.index, head, body, silence).await?
         } else {
             let head = at_url(zone, head, origin, zone.url_at(origin, request.target.as_str())?);
             Box::pin(ask_service(client, origins, request, origin, &head, body, silence)).await
@@ -300,6 +295,32 @@ async fn try_origins(
         }
     }
     outcome
+}
+
+/// Sends a request to the web server with this index, also again while that restarts.
+async fn ask_web_server(
+    client: &ConnectionPool,
+    request: &ZoneRequest,
+    index: usize,
+    head: &Head<'_>,
+    body: &RequestBody,
+    silence: Duration,
+) -> Result<Result<Response<Body>, NoResponse>, Failure> {
+    let zone = &request.zone;
+    let (server, target) = zone.address_at(index, request.target.as_str())?;
+    let sent =
+        OriginRequest { head, server, target: &target, login: request.login.as_ref(), is_for_client: true };
+    // Members may ask a holder about its interim responses.
+    let state = (zone.role == Role::Holder).then_some(&*zone.state);
+    loop {
+        let patience =
+            Patience { started: Instant::now(), silence, may_repeat: !request.sends_body(), zone: state };
+        let result = exchange(client, sent, body, patience).await;
+        let Some(pause) = restart::pause_after(zone, result.as_ref().err(), silence) else {
+            return Ok(result);
+        };
+        Box::pin(tokio::time::sleep(pause)).await;
+    }
 }
 
 /// Sends a request to a bucket or to the origin of a mirror, which can take several exchanges.

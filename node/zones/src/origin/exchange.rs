@@ -45,6 +45,8 @@ pub(crate) struct NoResponse {
     pub(crate) message: String,
     /// Whether the origin cannot have got any of the request.
     pub(crate) is_unsent: bool,
+    /// Whether nothing listens at its address.
+    pub(crate) is_refused: bool,
     /// Whether the origin has read the request and has reset its HTTP/2 stream.
     pub(crate) is_reset: bool,
 }
@@ -57,6 +59,7 @@ impl NoResponse {
             cause,
             message: message.into(),
             is_unsent: false,
+            is_refused: false,
             is_reset: false,
         }
     }
@@ -141,7 +144,11 @@ pub(super) async fn exchange(
 pub(super) fn to_no_response(error: &SendError) -> NoResponse {
     let reason: &(dyn Error + 'static) = &*error.reason;
     let mut sources = std::iter::successors(Some(reason), |&error| error.source());
-    let failure = match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {
+    let kind = sources.find_map(|source| source.downcast_ref().map(io::Error::kind));
+    // A Unix socket vanishes with its server.
+    let is_refused =
+        error.is_unsent && matches!(kind, Some(io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound));
+    let failure = match kind {
         Some(io::ErrorKind::TimedOut) => Failure::TimedOut,
         Some(io::ErrorKind::QuotaExceeded) => Failure::TrafficCap,
         _ => Failure::Unreachable,
@@ -151,5 +158,5 @@ pub(super) fn to_no_response(error: &SendError) -> NoResponse {
         None => NoResponse::new(OriginCause::Unreachable, pop_task::error_chain(reason)),
     };
     let is_reset = reason.downcast_ref::<hyper::Error>().is_some_and(http2::is_reset);
-    NoResponse { failure, is_unsent: error.is_unsent, is_reset, ..described }
+    NoResponse { failure, is_unsent: error.is_unsent, is_refused, is_reset, ..described }
 }

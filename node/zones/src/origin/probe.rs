@@ -29,8 +29,8 @@ use crate::request::head::Head;
 use crate::rules::terms::is_open_stream;
 use crate::zone::ActiveZone;
 use crate::zone::source::{Source, web_url};
-use crate::zone::state::BodyFlow;
 use crate::zone::state::failed_pages::FailedPage;
+use crate::zone::state::{BodyFlow, Presence};
 
 /// How long a probe waits for each connection or response.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -249,6 +249,12 @@ fn record(zone: &ActiveZone, results: &[Probed], has_sent_request: bool) {
             state.errors_in_a_row.store(0, Ordering::Relaxed);
             state.cuts_in_a_row.store(0, Ordering::Relaxed);
         }
+        // The next refusal is then that of another restart.
+        let mut presence = state.presence.lock();
+        if matches!(*presence, Presence::RefusingSince(_)) {
+            *presence = Presence::Answering;
+        }
+        drop(presence);
         if has_sent_request {
             state.health.lock().on_answer(now);
         }

@@ -124,3 +124,68 @@ async fn several_ranges_of_a_stored_file_reach_the_origin_only_with_the_option()
     assert!(finish(request).await.is(206, b"parts"));
     assert!(node.get("/x", "range: bytes=0-2").await.is(206, b"who"));
 }
+
+/// Returns a node whose application has answered and has stopped, with the socket that keeps its port.
+async fn stopped_application() -> (Node, tokio::net::TcpSocket) {
+    let bind = |address| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.set_reuseport(true).unwrap();
+        socket.bind(address).unwrap();
+        socket
+    };
+    let reserved = bind("127.0.0.1:0".parse().unwrap());
+    let origin = Origin(Arc::new(bind(reserved.local_addr().unwrap()).listen(16).unwrap()));
+    let node = Node::new(&origin);
+    set_policy(&node, &origin, APP);
+    let first = node.begin("/", "");
+    origin.answer(200, "", "up").await;
+    assert_eq!(finish(first).await.status, 200);
+    (node, reserved)
+}
+
+fn is_refusing(node: &Node) -> bool {
+    let presence = *node.zones.table.read().handlers[0].zone.state.presence.lock();
+    matches!(presence, crate::zone::state::Presence::RefusingSince(_))
+}
+
+#[tokio::test]
+async fn requests_wait_for_an_application_that_restarts() {
+    for (line, body) in [("GET /x", ""), ("POST /x", "order")] {
+        let (node, reserved) = stopped_application().await;
+        let request = node.send(line, &format!("content-length: {}", body.len()), body);
+        eventually(|| is_refusing(&node)).await;
+        let mut exchange = Origin(Arc::new(reserved.listen(16).unwrap())).next().await;
+        let mut received = vec![0; body.len()];
+        exchange.stream.read_exact(&mut received).await.unwrap();
+        assert_eq!(received, body.as_bytes());
+        exchange.answer(200, "", "back").await;
+        assert!(finish(request).await.is(200, b"back"));
+        assert_eq!(node.zones.stats()[0].origin_errors, 0);
+    }
+}
+
+#[tokio::test]
+async fn after_the_wait_a_browser_gets_a_page_and_a_program_the_text() {
+    let (node, _reserved) = stopped_application().await;
+    let browser = node.begin("/x", "accept: text/html,*/*;q=0.8");
+    eventually(|| is_refusing(&node)).await;
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(10)).await;
+    tokio::time::resume();
+    let page = finish(browser).await;
+    assert!(
+        page.status == 502 && page.text().contains("<p>This site is not available right now."),
+        "{page:?}"
+    );
+    assert!(node.get("/y", "").await.is(502, b"the origin cannot be reached, or sent no valid response\n"));
+}
+
+#[tokio::test]
+async fn a_stopped_application_is_noticed_within_a_minute_without_visitors() {
+    let (node, _reserved) = stopped_application().await;
+    let now = std::time::Instant::now();
+    let due = |seconds| crate::zones::probes::take_due(&node.zones, 8, now + Duration::from_secs(seconds));
+    assert!(due(0).is_empty() && due(39).is_empty());
+    crate::origin::probe_origins(Arc::clone(&node.zones.cache.upstream.origin), due(40).remove(0)).await;
+    assert_eq!(Vec::from_iter(node.zones.origin_downtimes().into_keys()), ["a.example"]);
+}

@@ -71,6 +71,7 @@ pub(crate) struct ZoneState {
     pub(crate) origin_addresses: OriginAddresses,
     /// When a request first reached no holder, since the last response of one.
     pub(crate) holders_missing: Mutex<Option<tokio::time::Instant>>,
+    pub(crate) presence: Mutex<Presence>,
     /// When the origin of a zone for the cluster last sent an interim response.
     pub(crate) last_interim: Mutex<Option<tokio::time::Instant>>,
     /// The members that have failed, and when.
@@ -132,12 +133,24 @@ pub(crate) enum BodyFlow {
     Stalled,
 }
 
+/// Whether the only origin of an application takes connections.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Presence {
+    /// It has never answered.
+    #[default]
+    Unknown,
+    Answering,
+    RefusingSince(tokio::time::Instant),
+}
+
 /// The time of a probe.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlannedProbe {
     pub(crate) due: Instant,
     /// The time since the previous probe, or since the doubt began.
     pub(crate) delay: Duration,
+    /// Whether nothing was in doubt when it was planned.
+    pub(crate) is_routine: bool,
 }
 
 /// The reason why a zone got no usable response, for the operator.
@@ -169,6 +182,7 @@ impl ZoneState {
             failover: Mutex::new(Failover::new(origins)),
             first_checks: CancellationToken::new(),
             holders_missing: Mutex::default(),
+            presence: Mutex::default(),
             last_interim: Mutex::default(),
             health: Mutex::default(),
             crawl: Mutex::default(),

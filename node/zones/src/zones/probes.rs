@@ -26,7 +26,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const MAX_PROBES: usize = 64;
 
 impl Zones {
-    /// Probes the origins that have failed or are not yet known. Never returns. Cancel safe.
+    /// Probes the origins that have failed or are not yet known, and connects to those of applications. Never returns. Cancel safe.
     pub async fn probe_doubtful_origins(&self) {
         let mut running = FuturesUnordered::new();
         let mut rounds = tokio::time::interval(PERIOD);
@@ -114,14 +114,19 @@ pub(crate) fn take_due(zones: &Zones, count: usize, now: Instant) -> Vec<Arc<Act
     for handler in zones.table.read().handlers.iter() {
         let is_needed = needs_probe(&handler.zone);
         let mut planned = handler.zone.state.next_probe.lock();
-        *planned = is_needed.then(|| planned.unwrap_or(PlannedProbe { due: now + DELAY, delay: DELAY }));
+        // Without visitors, nothing else would show that an application has stopped.
+        let is_watched = handler.zone.policy.app && !handler.zone.is_remote() && !handler.zone.is_checked();
+        let delay = if is_needed { DELAY } else { MAX_DELAY };
+        let first = PlannedProbe { due: now + delay, delay, is_routine: !is_needed };
+        let known = planned.filter(|probe| probe.is_routine == first.is_routine);
+        *planned = (is_needed || is_watched).then_some(known.unwrap_or(first));
         due.extend(planned.filter(|probe| probe.due <= now).map(|probe| (probe, Arc::clone(&handler.zone))));
     }
     due.sort_by_key(|(probe, _)| probe.due);
     due.truncate(count);
     for (probe, zone) in &due {
         let delay = (probe.delay * 2).min(MAX_DELAY);
-        *zone.state.next_probe.lock() = Some(PlannedProbe { due: now + delay, delay });
+        *zone.state.next_probe.lock() = Some(PlannedProbe { due: now + delay, delay, ..*probe });
     }
     due.into_iter().map(|(_, zone)| zone).collect()
 }

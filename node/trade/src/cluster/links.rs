@@ -213,7 +213,7 @@ impl MemberLinks {
         }
         let request = to_service(service, request)?;
         let response = self.send_reserved(member, kind, reservation, &permits.0, request).boxed().await?;
-        Ok(response.map(|body| GuardedBody::new(cancel_unless_complete(body, guard), permits).boxed_unsync()))
+        Ok(cancel_unless_complete(response, guard).map(|body| GuardedBody::new(body, permits).boxed_unsync()))
     }
 
     /// Returns a source that asks all connected members for what they have stored.

@@ -3,14 +3,15 @@
 //! HTTP/2 lets a sender end a body early without an error, so a complete one ends with a trailer. Its length
 //! travels under another name, because HTTP/2 rejects trailers after a 304 that states a length.
 
+use std::future::ready;
 use std::io;
 
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt, stream};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, StreamBody};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Body, Frame};
 
 /// The trailer of a complete body, and the header of a request that promises it.
@@ -21,10 +22,14 @@ const LENGTH: HeaderName = HeaderName::from_static("pop-content-length");
 /// The streamed body of a request to a member, or of its response.
 pub type MemberBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// Prepares a response for the way to a member.
+/// Prepares a response for the way to a member. If its body fails, it ends without the trailer: a reset would discard what waits
+/// to be sent, even the head.
 pub(super) fn seal_response(mut response: Response<MemberBody>) -> Response<MemberBody> {
     rename(response.headers_mut(), &CONTENT_LENGTH, LENGTH);
-    response.map(seal)
+    response.map(|body| {
+        let frames = BodyStream::new(seal(body)).take_while(|frame| ready(frame.is_ok()));
+        StreamBody::new(frames).boxed_unsync()
+    })
 }
 
 /// Prepares a request with a streamed body for the way to a member.
@@ -122,6 +127,14 @@ mod tests {
             assert_eq!(body.trailers(), trailers.as_ref());
             assert_eq!(body.to_bytes(), "abab");
         }
+    }
+
+    #[tokio::test]
+    async fn a_failed_response_does_not_reset_its_stream() {
+        let failed = seal_response(response(vec![data(), Err(io::ErrorKind::TimedOut.into())]));
+        let sent = failed.into_body().collect().await.unwrap();
+        assert_eq!(sent.trailers(), None);
+        assert_eq!(sent.to_bytes(), "ab");
     }
 
     #[tokio::test]

@@ -7,7 +7,10 @@ use std::cell::Cell;
 
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt, StreamExt, stream};
+use http::header::CONTENT_LENGTH;
+use http::{Response, StatusCode};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
+use hyper::body::Frame;
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -45,15 +48,74 @@ pub(super) fn cancellable_body(body: MemberBody, token: CancellationToken) -> Me
     StreamBody::new(stream::once(frames).flatten()).boxed_unsync()
 }
 
-/// Returns a response body that drops `guard` unless it is read to its end. A complete response leaves the request body open,
-/// because an origin may close only its own half of a WebSocket.
-pub(super) fn cancel_unless_complete(body: MemberBody, guard: DropGuard) -> MemberBody {
-    let next = |(mut body, guard): (MemberBody, DropGuard)| async move {
-        let Some(frame) = body.frame().await.transpose()? else {
-            guard.disarm();
-            return Ok(None);
-        };
-        std::io::Result::Ok(Some((frame, (body, guard))))
+/// Returns a response that drops `guard` unless its body is read to its end, or to its declared length. A complete response
+/// leaves the request body open: an origin may answer before it reads an upload, or close only its own half of a WebSocket.
+pub(super) fn cancel_unless_complete(
+    response: Response<MemberBody>,
+    guard: DropGuard,
+) -> Response<MemberBody> {
+    let declared =
+        response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let is_empty = response.status() == StatusCode::NO_CONTENT;
+    let mut unread = UnreadResponse { length: if is_empty { Some(0) } else { declared }, guard: Some(guard) };
+    unread.subtract(0);
+    let next = |(mut body, mut unread): (MemberBody, UnreadResponse)| async move {
+        let frame = body.frame().await.transpose()?;
+        match frame.as_ref().and_then(Frame::data_ref) {
+            Some(data) => unread.subtract(data.len()),
+            None => unread.complete(),
+        }
+        std::io::Result::Ok(frame.map(|frame| (frame, (body, unread))))
     };
-    StreamBody::new(stream::try_unfold((body, guard), next)).boxed_unsync()
+    response.map(|body| StreamBody::new(stream::try_unfold((body, unread), next)).boxed_unsync())
+}
+
+/// The rest of a response, with the guard of its upload.
+struct UnreadResponse {
+    length: Option<usize>,
+    guard: Option<DropGuard>,
+}
+
+impl UnreadResponse {
+    fn subtract(&mut self, count: usize) {
+        self.length = self.length.and_then(|length| length.checked_sub(count));
+        if self.length == Some(0) {
+            self.complete();
+        }
+    }
+
+    fn complete(&mut self) {
+        self.guard.take().map(DropGuard::disarm);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Full;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_upload_outlasts_only_a_complete_response() {
+        for (status, length, polls, is_cancelled) in [
+            (204, None, 0, false),
+            (202, Some(0), 0, false),
+            (202, Some(2), 0, true),
+            (202, Some(2), 1, false),
+            (202, Some(3), 1, true),
+            (202, None, 1, true),
+            (202, None, 2, false),
+        ] {
+            let body = Full::from("ab").map_err(std::io::Error::other).boxed_unsync();
+            let mut response = Response::builder().status(status).body(body).unwrap();
+            response.headers_mut().extend(length.map(|length: u16| (CONTENT_LENGTH, length.into())));
+            let upload = CancellationToken::new();
+            let mut body = cancel_unless_complete(response, upload.clone().drop_guard()).into_body();
+            for _ in 0..polls {
+                body.frame().await.transpose().unwrap();
+            }
+            drop(body);
+            assert_eq!(upload.is_cancelled(), is_cancelled, "{status} {length:?} {polls}");
+        }
+    }
 }

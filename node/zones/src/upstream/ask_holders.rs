@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::origin::RequestBody;
 use crate::request::head::Head;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
-use crate::upstream::holders::{PASS_HEADER, PassKind, Rewound};
+use crate::upstream::holders::{MAX_TRIED, PASS_HEADER, PassKind, Rewound};
 
 impl Upstream {
     /// Returns the response of the first holder that has one. A request with a body reaches at most one origin.
@@ -26,7 +26,7 @@ impl Upstream {
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
         let zone = &request.zone;
         let mut failure = None;
-        let mut was_asked = false;
+        let mut asked = 0;
         let is_repeatable = !request.sends_body();
         if !request.uses_cache() {
             let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
@@ -46,7 +46,7 @@ impl Upstream {
                     zone.pause_member(holder);
                     continue;
                 }
-                was_asked |= !is_unsent;
+                asked += usize::from(!is_unsent);
                 let sent = sent.map_err(|failed| failed.failure);
                 let is_whole = is_unsent
                     || sent.as_ref().is_ok_and(|response| response.extensions().get::<Rewound>().is_some());
@@ -75,12 +75,12 @@ impl Upstream {
                     break;
                 }
             }
-            if !may_repeat || !self.holders.wait_for_restart(zone).await {
+            if !may_repeat || asked >= MAX_TRIED || !self.holders.wait_for_restart(zone).await {
                 break;
             }
         }
         if zone.origins.is_empty() {
-            self.holders.report_failure(zone, was_asked);
+            self.holders.report_failure(zone, asked > 0);
             zone.counters.count_origin(|counts| counts.origin_errors += 1);
         }
         Err(failure)

@@ -27,7 +27,7 @@ const UPGRADE_PREFIX: &[u8] = b"upgrade=";
 /// A further value of [`MEMBER_HEADER`] after a failure: the origin has got nothing.
 pub(crate) const UNSENT: &str = "unsent";
 /// The number of holders that are tried for a request.
-const MAX_TRIED: usize = 3;
+pub(super) const MAX_TRIED: usize = 3;
 /// How long requests wait once the last holder of a zone is found missing, because it may be restarting.
 const RESTART_WAIT: Duration = Duration::from_secs(5);
 /// The interval at which they look for it.

@@ -74,7 +74,7 @@ pub(super) struct ConnectionStats {
     requests_open: AtomicUsize,
     /// The open requests whose responses have no end that a restart could wait for.
     pub(super) endless_responses: AtomicUsize,
-    /// The value of `read` when the last request started.
+    /// The value of `read` when the last request started, or its body ended.
     read_at_request: AtomicU64,
     is_http2: AtomicBool,
     is_closing: AtomicBool,
@@ -101,6 +101,8 @@ pub(super) struct ConnectionStats {
     pub(super) open_streams: RequestCount,
     /// The archives that are being sent.
     pub(super) archives: RequestCount,
+    /// The request bodies that are being read. They can outlast their response.
+    pub(super) uploads: RequestCount,
     /// The uploads to the store that have had to wait for the client.
     pub(super) stored_uploads: RequestCount,
     /// `None` until the connection is first observed.
@@ -117,6 +119,7 @@ impl ConnectionStats {
             is_write_blocked: flag(&self.is_write_blocked),
             requests_begun: self.requests_begun.load(Ordering::Relaxed),
             requests_open: self.requests_open.load(Ordering::Relaxed),
+            is_uploading: self.uploads.get() > 0,
             read_at_request: self.read_at_request.load(Ordering::Relaxed),
             is_http2: flag(&self.is_http2),
             is_closing: flag(&self.is_closing),
@@ -158,11 +161,16 @@ impl ConnectionStats {
     pub(super) fn start_request(&self, is_http2: bool) {
         self.requests_begun.fetch_add(1, Ordering::Relaxed);
         self.requests_open.fetch_add(1, Ordering::Relaxed);
-        self.read_at_request.store(self.read.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.end_input();
         self.is_unlimited.store(false, Ordering::Relaxed);
         if is_http2 {
             self.is_http2.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Records that the bytes so far belong to known requests, so that only further ones begin a head.
+    pub(super) fn end_input(&self) {
+        self.read_at_request.store(self.read.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// Lets the current HTTP/1 response take any time.

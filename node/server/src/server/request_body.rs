@@ -27,6 +27,8 @@ struct RequestBody {
     state: Arc<UploadState>,
     /// `None` for HTTP/2.
     open_body: Option<OpenBody>,
+    /// Set until its end.
+    upload: Option<CountedRequest>,
     /// Set while the reader waits for the client.
     waiting: Option<CountedRequest>,
     /// Set once an upload to the store has had to wait.
@@ -52,6 +54,7 @@ pub(super) fn wrap(
         stats: Arc::clone(stats),
         state,
         open_body,
+        upload: Some(stats.uploads.enter()),
         waiting: None,
         stored_upload: None,
     })
@@ -88,7 +91,8 @@ impl http_body::Body for RequestBody {
             Poll::Ready(Some(Ok(frame))) => frame.is_trailers() || self.inner.is_end_stream(),
             Poll::Ready(Some(Err(_))) | Poll::Pending => false,
         };
-        if is_complete {
+        if is_complete && self.upload.take().is_some() {
+            self.stats.end_input();
             self.state.ended.get_or_init(Instant::now);
         }
         if is_complete && let Some(open_body) = self.open_body.take() {

@@ -37,7 +37,9 @@ pub(super) struct StatsSnapshot {
     pub(super) requests_begun: u64,
     /// The number of requests in progress.
     pub(super) requests_open: usize,
-    /// The value of `read` when the last request started.
+    /// Whether the body of a request is being read.
+    pub(super) is_uploading: bool,
+    /// The value of `read` when the last request started, or its body ended.
     pub(super) read_at_request: u64,
     /// Whether the connection is HTTP/2, where frames may arrive at any time.
     pub(super) is_http2: bool,
@@ -64,6 +66,8 @@ enum ConnectionPhase {
     ReadingHead(u64),
     /// Responding to a request.
     Responding(u64),
+    /// Reading the rest of an upload after its response. Each new number of bytes starts the timeout again.
+    Uploading(u64),
     /// Waiting for the client to close the connection.
     Closing,
 }
@@ -137,6 +141,9 @@ impl ConnectionTimeouts {
             ConnectionPhase::Responding(_) => {
                 (elapsed >= self.durations.whole).then_some(AbortReason::Timeout)
             }
+            ConnectionPhase::Uploading(_) => {
+                (elapsed >= self.durations.stall).then_some(AbortReason::Stalled)
+            }
             ConnectionPhase::Closing => (elapsed >= CLOSE_TIMEOUT).then_some(AbortReason::Idle),
         }
     }
@@ -152,6 +159,8 @@ impl ConnectionPhase {
             Self::Closing
         } else if requests_open > 0 {
             Self::Responding(requests_begun)
+        } else if stats.is_uploading {
+            Self::Uploading(read)
         } else if requests_begun == 0 || (!is_http2 && read > read_at_request) {
             Self::ReadingHead(requests_begun)
         } else {
@@ -251,6 +260,17 @@ mod tests {
         assert_eq!(result_of(&[(2, rest), (77, rest)]), Some(AbortReason::Idle));
         assert_eq!(result_of(&[(2, rest), (60, drip), (69, drip)]), None);
         assert_eq!(result_of(&[(2, rest), (60, drip), (70, drip)]), Some(AbortReason::Head));
+    }
+
+    #[test]
+    fn an_upload_goes_on_after_its_response_while_it_moves() {
+        let upload =
+            |read| StatsSnapshot { read, requests_begun: 1, is_uploading: true, ..StatsSnapshot::default() };
+        assert_eq!(result_of(&[(2, upload(1)), (31, upload(2)), (60, upload(2))]), None);
+        assert_eq!(
+            result_of(&[(2, upload(1)), (31, upload(2)), (61, upload(2))]),
+            Some(AbortReason::Stalled)
+        );
     }
 
     #[test]

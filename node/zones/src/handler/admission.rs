@@ -33,11 +33,12 @@ impl Handler {
                 Err(failure) if request.headers.contains_key(header::UPGRADE) => return Err(failure),
                 Err(failure) => {
                     let upstream = &self.cache.upstream;
-                    let passed = Box::pin(upstream.pass_to_holder(request, &RequestBody::new(body))).await;
+                    let body = RequestBody::new(body);
+                    let passed = Box::pin(upstream.pass_to_holder(request, &body)).await;
                     let (holder, response) = passed.map_err(|_| failure)?;
-                    return Ok(upstream
-                        .member_reply(request, &request.method, response, holder)
-                        .into_response());
+                    let mut reply = upstream.member_reply(request, &request.method, response, holder);
+                    reply.body.upload = body;
+                    return Ok(reply.into_response());
                 }
             }
         }

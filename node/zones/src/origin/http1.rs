@@ -20,7 +20,6 @@ use http_body_util::StreamBody;
 use hyper::body::{Body as HttpBody, Frame};
 use pop_server::hosts::Body;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 use tower::BoxError;
 
 use self::connection::{Http1Connection, IDLE_TIMEOUT};
@@ -109,7 +108,8 @@ impl Transfer {
         }
         self.decoder = head.body;
         // An origin that answers early may take the rest of the upload for further requests. A login has no other connection.
-        if !head.keeps_alive || (!self.is_sent && matches!(self.keeper, Keeper::Shared(_))) {
+        let is_doubtful = !self.is_sent || head.describes_absent_body;
+        if !head.keeps_alive || (is_doubtful && matches!(self.keeper, Keeper::Shared(_))) {
             self.keeper = Keeper::Nobody;
         }
         Ok(response.map(|()| self.into_body()))
@@ -141,7 +141,10 @@ impl Transfer {
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         while !self.is_sent {
             let is_waiting = self.connection.takes_output() && self.fill_output(context)?.is_pending();
-            ready!(self.connection.poll_write(context))?;
+            if self.connection.poll_write(context)?.is_pending() {
+                self.body.on_blocked_receiver();
+                return Poll::Pending;
+            }
             if is_waiting {
                 return Poll::Pending;
             }
@@ -200,7 +203,7 @@ impl Transfer {
         let is_empty = self.decoder == BodyDecoder::Ended;
         if !self.is_sent {
             let (sender, mut frames) = mpsc::channel(1);
-            // The task ends with the response, whose reader has the deadline, or soon after it.
+            // The task ends with the response, whose reader has the deadline, or with a pause in the rest of the upload.
             tokio::spawn(self.run_in_both_directions(sender));
             let frames = futures::stream::poll_fn(move |context| frames.poll_recv(context));
             return if is_empty { Body::empty() } else { Body::new(StreamBody::new(frames)) };
@@ -234,11 +237,12 @@ impl Transfer {
             }
         }
         drop(frames);
+        let body = self.body.clone();
         let rest = poll_fn(|context| match self.poll_send(context) {
             Poll::Ready(sent) => Poll::Ready(sent.is_ok()),
             Poll::Pending => self.connection.poll_read(context).map(|_| false),
         });
-        if timeout(IDLE_TIMEOUT, rest).await == Ok(true) {
+        if body.while_active(IDLE_TIMEOUT, rest).await == Some(true) {
             self.release();
         }
     }

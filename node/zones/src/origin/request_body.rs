@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use hyper::body::{Body as HttpBody, Frame};
 use parking_lot::Mutex;
 use pop_server::hosts::Body;
 use pop_units::ByteCount;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::replay::Replay;
 use crate::failure::Failure;
@@ -85,15 +85,33 @@ impl RequestBody {
         for frame in read.into_iter().rev() {
             sending.returned.push_front(frame);
         }
-        if sending.state == BodyState::Awaited {
-            sending.state = BodyState::Flowing;
-        }
+        sending.stop_awaiting();
         true
     }
 
     /// Returns when the origin has got the last part of the body, or the start of the request if that is later.
     pub(crate) fn active_since(&self, started: Instant) -> Instant {
         self.0.as_ref().and_then(|sending| sending.lock().active).map_or(started, |sent| sent.max(started))
+    }
+
+    /// Waits for a future, unless the origin gets no part of the body for `silence`. As cancel safe as the future.
+    pub(crate) async fn while_active<F: Future>(&self, silence: Duration, future: F) -> Option<F::Output> {
+        let mut future = pin!(future);
+        let mut since = Instant::now();
+        loop {
+            match timeout_at(since + silence, &mut future).await {
+                Ok(output) => return Some(output),
+                Err(_) if self.active_since(since) == since => return None,
+                Err(_) => since = self.active_since(since),
+            }
+        }
+    }
+
+    /// Notes that the origin takes no bytes, so that a timeout is not the client's fault.
+    pub(super) fn on_blocked_receiver(&self) {
+        if let Some(sending) = &self.0 {
+            sending.lock().stop_awaiting();
+        }
     }
 
     /// Returns the failure for the client if a request has failed because the client has cut off its body, or has stalled.
@@ -114,6 +132,12 @@ impl RequestBody {
 }
 
 impl Sending {
+    fn stop_awaiting(&mut self) {
+        if self.state == BodyState::Awaited {
+            self.state = BodyState::Flowing;
+        }
+    }
+
     /// Reads until `length` bytes wait in `returned`. An earlier end stays in `body`.
     fn poll_ahead(&mut self, context: &mut Context<'_>, length: u64) -> Poll<()> {
         let size = |frame: &Frame<Bytes>| frame.data_ref().map_or(0, |data| ByteCount::of(data).get());
@@ -203,6 +227,19 @@ mod tests {
             assert_eq!(ready, first.as_bytes());
             assert_eq!(BodyExt::collect(body).await.unwrap().to_bytes(), "abcd"[first.len()..]);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_ends_only_after_a_pause_in_the_upload() {
+        let parts = stream::iter(0..10).then(async |_| {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            Ok::<_, io::Error>("a")
+        });
+        let body = RequestBody::new(Body::from_stream(parts));
+        tokio::spawn(body.clone().collect());
+        let started = Instant::now();
+        assert_eq!(body.while_active(Duration::from_secs(3), std::future::pending::<()>()).await, None);
+        assert_eq!(started.elapsed().as_secs(), 23);
     }
 
     #[tokio::test]

@@ -61,6 +61,26 @@ async fn a_change_gets_an_older_connection_only_within_an_announced_timeout() {
 }
 
 #[tokio::test]
+async fn a_connection_is_closed_after_a_head_that_describes_a_body_without_having_one() {
+    for (method, head, is_reused) in [
+        ("HEAD", "200 X\r\ncontent-length: 4", false),
+        ("HEAD", "200 X\r\ntransfer-encoding: chunked", false),
+        ("HEAD", "200 X", false),
+        ("HEAD", "200 X\r\ncontent-length: 0", true),
+        ("POST", "204 X\r\ncontent-length: 4", false),
+        ("POST", "204 X", true),
+    ] {
+        let (origin, node) = start("{}").await;
+        let request = node.send(&format!("{method} /first"), "authorization: Bearer a", "");
+        let mut first = origin.next().await;
+        first.send(format!("HTTP/1.1 {head}\r\nconnection: keep-alive\r\n\r\n").as_bytes()).await;
+        assert_eq!(finish(request).await.body, Some(Bytes::new()));
+        let _second = node.begin("/second", "authorization: Bearer a");
+        assert_eq!(soon(first.stream.read(&mut [0])).await.unwrap() > 0, is_reused, "{method} {head}");
+    }
+}
+
+#[tokio::test]
 async fn changes_replace_their_connections_until_one_has_stayed_open() {
     let (origin, node) = start("{}").await;
     let _oldest = keep_open(&origin, &node, "").await;

@@ -13,11 +13,12 @@ use hyper::body::{Body as _, Frame};
 use pop_server::hosts::Body;
 use pop_units::ByteCount;
 use pop_web_rules::BodyKey;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::failure::{Failure, UnconfirmedEnd};
 use crate::limits::burst_queue::BurstPermit;
 use crate::limits::fair_limiter::PermitGuard;
+use crate::origin::RequestBody;
 use crate::zone::ActiveZone;
 use crate::zone::state::BodyFlow;
 
@@ -39,6 +40,8 @@ pub(crate) struct Download {
     cipher: Option<(BodyKey, u64)>,
     trailers: Option<HeaderMap>,
     silence: Duration,
+    /// The body of the request. An origin that still takes it is not silent.
+    pub(crate) upload: RequestBody,
     /// Whether pauses are normal, as in an event stream.
     is_stream: bool,
     pub(crate) end: BodyEnd,
@@ -90,6 +93,7 @@ impl Download {
             cipher: None,
             trailers: None,
             silence,
+            upload: RequestBody::default(),
             is_stream,
             end: BodyEnd::Strict,
             sender,
@@ -216,14 +220,14 @@ impl Download {
 
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         let pause = if self.is_stream { self.silence } else { self.silence.min(LONG_PAUSE) };
-        let early = timeout(pause, self.body.frame()).await;
+        let early = self.upload.while_active(pause, self.body.frame()).await;
         let frame = match early {
-            Ok(frame) => frame,
-            Err(_) if pause == self.silence => return Err(Failure::TimedOut),
-            Err(_) => {
+            Some(frame) => frame,
+            None if pause == self.silence => return Err(Failure::TimedOut),
+            None => {
                 self.sender.on_pause();
                 let rest = self.silence.saturating_sub(pause);
-                timeout(rest, self.body.frame()).await.map_err(|_| Failure::TimedOut)?
+                self.upload.while_active(rest, self.body.frame()).await.ok_or(Failure::TimedOut)?
             }
         };
         let frame = match frame.transpose() {

@@ -175,6 +175,7 @@ impl<'a> Exchange<'a> {
         if !reply.status.is_server_error() && reply.stale_from.is_none() {
             self.failed.iter().for_each(|member| self.request.zone.pause_member(*member));
         }
+        reply.body.upload = self.body.clone();
         reply.is_verbatim = self.extra.is_none_or(|extra| *extra == self.request.conditions);
         reply
     }

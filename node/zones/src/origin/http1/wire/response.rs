@@ -31,6 +31,8 @@ pub(crate) struct ResponseHead {
     pub(crate) keeps_alive: bool,
     /// Whether `Connection` says so.
     pub(crate) says_keep_alive: bool,
+    /// Whether it has no body, but describes one. Careless origins send that anyway, and it would pass for the next response.
+    pub(crate) describes_absent_body: bool,
 }
 
 /// What the headers say about the body and the connection.
@@ -108,15 +110,18 @@ impl HeadParser {
             headers.remove(header::CONTENT_LENGTH);
         }
         let is_old = response.version == Some(0);
-        let has_no_body = self.is_head || matches!(status.as_u16(), ..200 | 204 | 304);
+        let has_no_body = self.is_head || forbids_body(status);
         let body = if has_no_body { BodyDecoder::Ended } else { framing.decoder(is_old)? };
         let is_ambiguous = framing.is_chunked.is_some() && !matches!(framing.length, DeclaredLength::Absent);
         let keeps_alive = !framing.says_close
             && (!is_old || framing.says_keep_alive)
             && !is_ambiguous
             && body != BodyDecoder::UntilClose;
+        let describes_absent_body = has_no_body && framing.describes_body(status);
         let says_keep_alive = framing.says_keep_alive;
-        Ok(Some((length, ResponseHead { status, headers, body, keeps_alive, says_keep_alive })))
+        let head =
+            ResponseHead { status, headers, body, keeps_alive, says_keep_alive, describes_absent_body };
+        Ok(Some((length, head)))
     }
 }
 
@@ -146,6 +151,15 @@ impl Framing {
         }
     }
 
+    /// Returns whether the headers are those of a body that is not empty.
+    const fn describes_body(&self, status: StatusCode) -> bool {
+        match (self.is_chunked, self.length) {
+            (None, DeclaredLength::Bytes(0)) => false,
+            (None, DeclaredLength::Absent) => !forbids_body(status),
+            _ => true,
+        }
+    }
+
     /// Returns the decoder for a response that has a body (RFC 9112 §6.3).
     const fn decoder(&self, is_old: bool) -> Result<BodyDecoder, WireError> {
         match (self.is_chunked, self.length) {
@@ -157,6 +171,10 @@ impl Framing {
             (None, DeclaredLength::Invalid) => Err(WireError::Length),
         }
     }
+}
+
+const fn forbids_body(status: StatusCode) -> bool {
+    matches!(status.as_u16(), ..200 | 204 | 304)
 }
 
 /// Joins the lines of a value with spaces.

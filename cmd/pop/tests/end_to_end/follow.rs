@@ -211,8 +211,10 @@ fn the_price_of_an_older_version_reaches_its_follower_also_after_an_absence() {
     follow(&follower, &first, "1MiB");
     wait_for("the follower's copy", Duration::from_secs(60), || Ok(publisher.call(&["replicas", root]).ok()))
         .unwrap();
-    publish(&publisher, "large", &random_bytes(2 * MIB, 1), &[]);
+    let second = publish(&publisher, "large", &random_bytes(2 * MIB, 1), &[]);
     wait_for_state(&follower, "too_large", &first["root"]);
+    // It has the file of the first version too.
+    publisher.call(&["price", "set", second["root"].as_str().unwrap(), "0 FIL/GiB"]).unwrap();
     publisher.call(&["price", "set", root, "0.01 FIL/GiB"]).unwrap();
     assert_eq!(follower.call(&["price", "show", root]).unwrap()["price"], "0.01 FIL/GiB");
 

@@ -41,10 +41,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// The gateways to attack.
 struct Targets {
-    /// A gateway where uploads need a token.
+    /// The gateway for most attacks.
     gateway: TargetGateway,
-    /// A gateway with a small upload limit, where uploads need no token.
-    open_gateway: TargetGateway,
+    /// A gateway whose upload limit is below the quota.
+    small_gateway: TargetGateway,
     /// Whether to reduce the number of requests in the slowest attacks.
     is_quick: bool,
     binary: PathBuf,
@@ -145,10 +145,10 @@ fn start_targets(binary: PathBuf, folder: &Path, size: ByteCount, is_quick: bool
         "12000",
     ];
     let gateway = TargetGateway::start(&binary, folder, "node", size, &flags)?;
-    let limit = uploads::MAX_OPEN_UPLOAD.to_string();
-    let open_gateway =
-        TargetGateway::start(&binary, folder, "open-node", ByteCount::MIB, &["--upload-limit", &limit])?;
-    Ok(Targets { gateway, open_gateway, is_quick, binary, folder: folder.to_owned() })
+    let limit = uploads::MAX_SMALL_UPLOAD.to_string();
+    let flags = ["--upload-token-file", path_to_str(&tokens)?, "--upload-limit", &limit];
+    let small_gateway = TargetGateway::start(&binary, folder, "small-node", ByteCount::MIB, &flags)?;
+    Ok(Targets { gateway, small_gateway, is_quick, binary, folder: folder.to_owned() })
 }
 
 /// Runs the selected attacks and prints their results.
@@ -174,7 +174,8 @@ fn run_attacks(targets: &Targets, only: &[&str], client: &NormalClient) -> Resul
         let mut checks = result.unwrap_or_else(|error| {
             vec![AttackCheck::new("the attack itself", "runs", format!("{error:#}"), false)]
         });
-        let available = gateway.check_availability().and_then(|()| targets.open_gateway.check_availability());
+        let available =
+            gateway.check_availability().and_then(|()| targets.small_gateway.check_availability());
         let actual = available.as_ref().map_or_else(|error| format!("{error:#}"), |()| "200".to_owned());
         checks.push(AttackCheck::new("new clients after the attack", "200", actual, available.is_ok()));
         let report = AttackReport { name, checks, duration, memory: peak - idle, client };

@@ -3,6 +3,7 @@
 use anyhow::Result;
 
 use super::target::{OWNER, StatusTest, TargetGateway};
+use super::uploads;
 use super::{AttackCheck, Targets};
 
 /// The headers of a valid WebSocket handshake.
@@ -20,12 +21,11 @@ pub(super) fn run(targets: &Targets) -> Result<Vec<AttackCheck>> {
     checks.extend(check_methods(gateway)?);
     checks.push(check_tunnel(gateway)?);
     checks.extend(check_hosts_and_versions(gateway)?);
-    let (name, open) = ("API call to / where uploads need no token", &targets.open_gateway);
-    let length = API_CALL.len();
-    let request =
-        format!("POST / HTTP/1.1\r\nHost: {}\r\nContent-Length: {length}\r\n\r\n{API_CALL}", open.address);
+    let (name, small) = ("API call to / with an upload token", &targets.small_gateway);
+    let headers = format!("Content-Length: {}\r\n", API_CALL.len());
+    let request = [uploads::request_head(small, uploads::TOKEN, &headers), API_CALL.into()].concat();
     // The body of the call is stored as an uploaded file.
-    checks.push(open.check_status(name, request.into_bytes(), &[201])?);
+    checks.push(small.check_status(name, request, &[201])?);
     Ok(checks)
 }
 

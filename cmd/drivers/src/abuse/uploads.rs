@@ -20,8 +20,8 @@ pub(super) const OTHER_TOKEN: &str = "0123456789abcdef-other";
 pub(super) const MAX_UPLOAD: ByteCount = ByteCount::new(256 << 20);
 /// Maximum total size of the uploads with one token.
 pub(super) const QUOTA: ByteCount = ByteCount::new(64 << 20);
-/// Maximum size of an upload to the gateway that needs no token.
-pub(super) const MAX_OPEN_UPLOAD: ByteCount = ByteCount::new(32 << 20);
+/// Maximum size of an upload to the gateway with the small limit.
+pub(super) const MAX_SMALL_UPLOAD: ByteCount = ByteCount::new(32 << 20);
 
 const CHUNK: usize = 64 << 10;
 const SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 33);
@@ -30,11 +30,11 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Sends uploads that exceed the limits, and checks that no part of them is stored.
 pub(super) fn run(targets: &Targets) -> Result<Vec<AttackCheck>> {
-    let (gateway, open) = (&targets.gateway, &targets.open_gateway);
+    let (gateway, small) = (&targets.gateway, &targets.small_gateway);
     let contents = || {
         anyhow::Ok((
             StoreContents::collect_garbage(&gateway.node)?,
-            StoreContents::collect_garbage(&open.node)?,
+            StoreContents::collect_garbage(&small.node)?,
         ))
     };
     let before = contents()?;
@@ -51,14 +51,14 @@ pub(super) fn run(targets: &Targets) -> Result<Vec<AttackCheck>> {
             &[413],
         )?,
         upload_with_length(
-            open,
-            "twice the largest upload, with a length, no tokens",
-            "",
-            twice(MAX_OPEN_UPLOAD),
+            small,
+            "twice a small limit, with a length",
+            TOKEN,
+            twice(MAX_SMALL_UPLOAD),
             &[413],
         )?,
-        upload_chunked(open, "twice the largest upload, in chunks", "", twice(MAX_OPEN_UPLOAD), &[413])?,
-        upload_chunked(open, "endless chunks", "", twice(MAX_UPLOAD), &[413])?,
+        upload_chunked(small, "twice a small limit, in chunks", TOKEN, twice(MAX_SMALL_UPLOAD), &[413])?,
+        upload_chunked(small, "endless chunks", TOKEN, twice(MAX_UPLOAD), &[413])?,
         upload_with_length(gateway, "unknown token", "0123456789abcdef-unknown", ByteCount::MIB, &[401])?,
         upload_with_length(gateway, "no token", "", ByteCount::MIB, &[401])?,
         upload_form(gateway, "form with an endless head", &"x".repeat(1 << 20), &[400, 413])?,
@@ -85,7 +85,7 @@ pub(super) fn run(targets: &Targets) -> Result<Vec<AttackCheck>> {
 }
 
 /// Returns the head of an upload with additional `headers`, each of which ends with CRLF.
-fn request_head(gateway: &TargetGateway, token: &str, headers: &str) -> Vec<u8> {
+pub(super) fn request_head(gateway: &TargetGateway, token: &str, headers: &str) -> Vec<u8> {
     let token = if token.is_empty() { String::new() } else { format!("Authorization: Bearer {token}\r\n") };
     format!("POST / HTTP/1.1\r\nHost: {}\r\n{token}{headers}\r\n", gateway.address).into_bytes()
 }

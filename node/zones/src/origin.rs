@@ -10,6 +10,7 @@ pub(crate) mod exchange;
 mod forward_auth;
 mod http1;
 mod http2;
+mod http2_upload;
 pub(crate) mod pool;
 mod probe;
 mod proxy;

@@ -56,7 +56,7 @@ pub(super) fn cancel_unless_complete(
 ) -> Response<MemberBody> {
     let declared =
         response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    let is_empty = response.status() == StatusCode::NO_CONTENT;
+    let is_empty = matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     let mut unread = UnreadResponse { length: if is_empty { Some(0) } else { declared }, guard: Some(guard) };
     unread.subtract(0);
     let next = |(mut body, mut unread): (MemberBody, UnreadResponse)| async move {
@@ -99,6 +99,7 @@ mod tests {
     async fn an_upload_outlasts_only_a_complete_response() {
         for (status, length, polls, is_cancelled) in [
             (204, None, 0, false),
+            (304, Some(9), 0, false),
             (202, Some(0), 0, false),
             (202, Some(2), 0, true),
             (202, Some(2), 1, false),

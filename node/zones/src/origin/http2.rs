@@ -24,6 +24,7 @@ use super::connection::{CONNECT_TIMEOUT, Reach};
 use super::connector::ProxyMode;
 use super::dialer::{Dialed, Dialer, SendError};
 use super::http1::connection::IDLE_TIMEOUT;
+use super::http2_upload::Http2Upload;
 use super::replay::Replay;
 use super::request::OriginRequest;
 use super::request_body::RequestBody;
@@ -104,6 +105,7 @@ impl Http2Connections {
             };
             // A stream is open until both of its bodies have ended.
             let permit = Arc::new(permit);
+            let (body, answered) = Http2Upload::new(body);
             let body = Body::new(GuardedBody::new(body, Arc::clone(&permit)));
             let sent = connection.sender.try_send_request(Request::from_parts(head.clone(), body));
             let mut error = match sent.await {
@@ -111,7 +113,7 @@ impl Http2Connections {
                     *response.version_mut() = Version::HTTP_11;
                     response.extensions_mut().insert(connection.reach);
                     let response = response.map(|body| WholeBody::new(body, Version::HTTP_2));
-                    return Ok(response.map(|body| Body::new(GuardedBody::new(body, permit))));
+                    return Ok(response.map(|body| Body::new(GuardedBody::new(body, (permit, answered)))));
                 }
                 Err(error) => error,
             };

@@ -68,6 +68,8 @@ async fn a_connection_is_closed_after_a_head_that_describes_a_body_without_havin
         ("HEAD", "200 X", false),
         ("HEAD", "200 X\r\ncontent-length: 0", true),
         ("POST", "204 X\r\ncontent-length: 4", false),
+        ("POST", "204 X\r\ncontent-type: text/plain", false),
+        ("POST", "204 X\r\ncontent-type: text/plain\r\ncontent-length: 0", true),
         ("POST", "204 X", true),
     ] {
         let (origin, node) = start("{}").await;

@@ -36,6 +36,10 @@ fn a_connection_is_kept_only_after_an_end_without_doubt() {
             Some("200 transfer-encoding: ä, chunked|0 closed"),
         ),
         ("HTTP/1.1 200 OK||ab", Some("200 ab closed")),
+        (
+            "HTTP/1.1 200 OK|Transfer-Encoding: identity|Content-Length: 2||abc",
+            Some("200 transfer-encoding: identity|content-length: 2|ab kept"),
+        ),
         ("HTTP/1.0 204 X||", Some("204  closed")),
         ("HTTP/1.0 304 X|Connection: Keep-Alive||x", Some("304 connection: Keep-Alive| kept")),
         ("HTTP/1.1 103 X||HTTP/1.1 204 X|Connection: a, close||", Some("204 connection: a, close| closed")),

@@ -41,6 +41,7 @@ struct Framing {
     length: DeclaredLength,
     /// Whether the last transfer coding is `chunked`, if there is any.
     is_chunked: Option<bool>,
+    has_content_type: bool,
     says_close: bool,
     says_keep_alive: bool,
 }
@@ -136,6 +137,9 @@ impl Framing {
     fn add(&mut self, name: &HeaderName, line: &HeaderValue) {
         match *name {
             header::CONTENT_LENGTH => self.length.add(line),
+            header::CONTENT_TYPE => self.has_content_type = true,
+            // RFC 2616 had this name for no coding.
+            header::TRANSFER_ENCODING if line.as_bytes().eq_ignore_ascii_case(b"identity") => {}
             header::TRANSFER_ENCODING => {
                 self.is_chunked = items(line)
                     .next_back()
@@ -155,7 +159,7 @@ impl Framing {
     const fn describes_body(&self, status: StatusCode) -> bool {
         match (self.is_chunked, self.length) {
             (None, DeclaredLength::Bytes(0)) => false,
-            (None, DeclaredLength::Absent) => !forbids_body(status),
+            (None, DeclaredLength::Absent) => self.has_content_type || !forbids_body(status),
             _ => true,
         }
     }

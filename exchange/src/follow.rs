@@ -212,6 +212,11 @@ impl Contacts {
         self.0.insert(0, Contact::new(contact.peer, contact.addresses));
     }
 
+    /// Forgets a peer that has stopped following.
+    pub fn on_left(&mut self, peer: &PeerId) {
+        self.0.retain(|known| known.peer != *peer);
+    }
+
     /// Records a peer that another node has named, if it is new and there is room.
     pub fn on_named(&mut self, contact: Contact) {
         if self.0.len() < MAX_KNOWN && self.get(&contact.peer).is_none() {

@@ -132,6 +132,9 @@ pub struct FollowMessage {
     /// The gateway of a follower. Only the publisher gets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<GatewayOffer>,
+    /// Whether the sender has stopped following.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_left: bool,
 }
 
 /// A follower's offer to deliver the blocks of a site to browsers. Nothing in it is checked.

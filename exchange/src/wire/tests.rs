@@ -256,6 +256,7 @@ fn messages_for_followers_match_the_golden_file() {
     let announcement = follow::Announcement { name, sequence: 7, version: Some(version) };
     let addresses = vec!["/ip4/10.0.0.1/tcp/1".parse().unwrap()];
     let message = follow::FollowMessage {
+        has_left: false,
         name,
         proof: AccessProof::new([3; 32]),
         latest: Some(follow::SignedAnnouncement { announcement, signature: vec![4] }),

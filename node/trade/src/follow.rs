@@ -343,7 +343,9 @@ impl Follows {
         table::delete(&self.0.shared, &live).await?;
         versions::discard_unfinished(self, &feed).await;
         self.0.feeds.lock().remove(name);
-        self.update_allowance(feed.publisher).await
+        self.update_allowance(feed.publisher).await?;
+        contact::take_leave(self, &live).await;
+        Ok(())
     }
 
     /// Removes the roots without a lease from the held ones. A lease also ends by its allowance, by the owner or by the publisher.

@@ -69,8 +69,12 @@ fn a_follower_keeps_the_latest_version_that_fits_through_restarts() {
     follower.call(&["follow", invitation, "--space", "2MiB"]).unwrap_err().assert_code(6);
     assert_eq!(follow(&follower, &first, "4MiB")["root"], third["root"]);
 
+    let followers =
+        || publisher.call(&["community", "list"]).unwrap()[0]["followers"].as_array().unwrap().len();
+    assert_eq!(followers(), 1);
     follower.call(&["follow", "rm", "data"]).unwrap();
     assert!(stored_roots(&follower).is_empty());
+    assert_eq!(followers(), 0);
     follower.call(&["follow", "rm", "data"]).unwrap_err().assert_code(4);
 }
 

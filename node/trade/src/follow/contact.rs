@@ -16,6 +16,8 @@ use crate::shared::{ANSWER_TIMEOUT, RemotePeer, Shared, request, send_last, spli
 
 /// The time for connecting to a peer and getting its reply.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The same for the last message of a follower, for which its owner waits.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Handles a substream of a node that may have the invitation. Without a valid proof, it learns nothing.
 pub(super) async fn on_stream(follows: Follows, peer: RemotePeer, stream: Stream) {
@@ -59,6 +61,11 @@ pub(super) async fn refresh(follows: &Follows, live: &LiveFeed) -> bool {
     let others = candidates(&follows.0.shared, live).await.into_iter().filter(|peer| *peer != publisher);
     join_all(others.map(|peer| exchange(follows, live, peer))).await;
     false
+}
+
+/// Tells the publisher of a removed name that this node has left, if it can be reached. Cancel safe.
+pub(super) async fn take_leave(follows: &Follows, live: &LiveFeed) {
+    let _ = timeout(LEAVE_TIMEOUT, exchange(follows, live, live.feed().publisher)).await;
 }
 
 /// Tells the other sides of the node who follows an own name.
@@ -118,6 +125,7 @@ async fn to_message(follows: &Follows, live: &LiveFeed, peer: PeerId) -> FollowM
         addresses: own.addresses,
         contacts: others.take(MAX_CONTACTS).cloned().collect(),
         gateway,
+        has_left: live.removed.is_cancelled() && feed.space.is_some(),
     }
 }
 
@@ -145,10 +153,14 @@ fn on_message(follows: &Follows, live: &LiveFeed, peer: PeerId, message: FollowM
         }
         status.contacts.on_heard(Contact::new(peer, addresses), &feed.publisher);
         if local == feed.publisher {
+            if message.has_left {
+                status.contacts.on_left(&peer);
+            }
             status.changes = status.changes.wrapping_add(u64::from(is_new));
             let FeedStatus { offers, contacts, .. } = status;
             offers.retain(|other, _| *other != peer && contacts.get(other).is_some());
-            offers.extend(message.gateway.filter(GatewayOffer::is_plain).map(|offer| (peer, offer)));
+            let offer = message.gateway.filter(|offer| offer.is_plain() && !message.has_left);
+            offers.extend(offer.map(|offer| (peer, offer)));
             note_followers(shared, status);
         } else {
             let others = message.contacts.into_iter().take(MAX_CONTACTS).filter(|other| other.peer != local);

@@ -361,6 +361,10 @@ impl ContentReader {
                 Err(ReadError::Failed(error)) => return Err(error),
                 Err(ReadError::Missing(cid)) => cid,
             };
+            // A visitor would take any other status for an outage. Elsewhere, it would reveal the list to strangers.
+            if self.is_for_site() && self.0.gateway.content.is_denied(&cid) {
+                return Err(HttpError::new(StatusCode::GONE, "this file was removed"));
+            }
             missing = Some(cid);
             let is_running = progress.is_some() && result.is_none();
             let has_failed_wider = is_wider && matches!(result, Some(Err(_)));

@@ -6,7 +6,7 @@ use http::{HeaderMap, header};
 use pop_units::ByteCount;
 
 /// The content coding of a response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Encoding {
     /// None.
     Identity,

@@ -46,10 +46,12 @@ pub(super) async fn list(node: &NodeState) -> Result<Vec<DenyEntry>> {
 
 /// Takes content off the deny list.
 pub(super) async fn rm(node: &NodeState, params: DenyRmParams) -> Result<DenyEntry> {
-    let private = node.private.clone();
+    let (private, zones) = (node.private.clone(), node.zones.clone());
     run_on_store(node, move |public| {
         let cid = denying::resolve_target(public, &private, &params.cid)?;
-        public.end_denial(&cid)?.map(to_entry).ok_or_else(|| {
+        let ended = public.end_denial(&cid)?;
+        zones.on_denial_end();
+        ended.map(to_entry).ok_or_else(|| {
             ApiError::new(ErrorCode::NotFound, format!("{cid} is not on the deny list"))
                 .with_hint("`pop deny list` shows the entries")
         })

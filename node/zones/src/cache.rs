@@ -33,6 +33,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::denied::DenialChecks;
 use self::flights::Flights;
 use self::private_urls::PrivateUrls;
 use crate::buffer::Buffers;
@@ -116,7 +117,7 @@ pub(crate) struct Cache {
     pub(crate) commit_backlog: CommitBacklog,
     /// The refs that hits have read since the store was last told.
     pub(crate) uses: Mutex<HashSet<Cid>>,
-    unchecked: Mutex<denied::Unchecked>,
+    denials: DenialChecks,
     /// A hash of the zones and their policies, or zero until they are set.
     pub(crate) settings: AtomicU64,
     /// The staging areas that the writer discards.
@@ -191,7 +192,7 @@ impl Cache {
             is_stale_with_s_maxage: AtomicBool::new(false),
             full_at: Mutex::new((!store.has_disk_space()).then(Instant::now)),
             uses: Mutex::default(),
-            unchecked: Mutex::new(denied::Unchecked::All),
+            denials: DenialChecks::new(),
             unused: Arc::default(),
             space: AtomicU64::new(store.max_ref_size().get()),
             stop,
@@ -208,12 +209,17 @@ impl Cache {
         })
     }
 
-    /// Brings the entries of a key into memory, where they stay while the result is held. Cancel safe.
+    /// Brings the entries of a key into memory, where they stay while the result is held. None is denied. Cancel safe.
     pub(crate) async fn load(self: &Arc<Self>, key: Key) -> Vec<Arc<Entry>> {
-        if let Some(entries) = self.entries.try_load(&key) {
+        let entries = match self.entries.try_load(&key) {
+            Some(entries) => entries,
+            None => Box::pin(self.read_disk(move |entries| entries.load(&key))).await.unwrap_or_default(),
+        };
+        if entries.is_empty() || !self.store.has_denials() {
             return entries;
         }
-        Box::pin(self.read_disk(move |entries| entries.load(&key))).await.unwrap_or_default()
+        Box::pin(self.drop_denied_before_use(&entries)).await;
+        self.entries.get(&key)
     }
 
     /// Runs a read of entries in the pool. Cancel safe.

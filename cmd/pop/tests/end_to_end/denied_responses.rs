@@ -77,9 +77,43 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
         assert_eq!(get("/other").head.header("cache-status"), Some("pop; hit"));
         assert!(get("/later").body == bodies[0]);
         is_removed.store(true, Ordering::Relaxed);
-        for path in ["/denied", "/later"] {
-            wait_for("the origin's 404", TIMEOUT, || Ok((get(path).head.status == 404).then_some(())))
-                .unwrap();
+        assert_eq!(["/denied", "/later"].map(|path| get(path).head.status), [404; 2], "{size}");
+    }
+}
+
+#[test]
+fn a_denied_file_is_no_hit_from_its_first_moment_until_the_denial_ends() {
+    let plain = |size: usize| random_bytes(size, 1);
+    let origin = HttpServer::start(move |request| {
+        let parts = Vec::from_iter(request.path().split('/'));
+        let file = plain(parts[1].parse().unwrap());
+        let (coding, body) =
+            if parts[2] == "gzip" { ("Content-Encoding: gzip\r\n", gzip(&file)) } else { ("", file) };
+        Reply { headers: format!("Cache-Control: max-age=3600\r\n{coding}"), ..Reply::ok(body) }
+    });
+    let origin = origin.unwrap();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["zone", "add", "a.test", "--origin", &origin.url()]).unwrap();
+    node.call(&["zone", "add", "shared.test", "--origin", &origin.url(), "--share"]).unwrap();
+    let is_hit = |host: &str, path: &str| {
+        let sent = http::send_to_host(node.gateway().unwrap(), host, path, "Accept-Encoding: gzip\r\n");
+        let head = sent.unwrap().read_response().unwrap().head;
+        assert_eq!(head.status, 200, "{host}{path}");
+        head.header("cache-status") == Some("pop; hit")
+    };
+    for size in [5000, 300_000] {
+        let cid = cid_of(&plain(size));
+        let paths = ["gzip", "plain"].map(|coding| format!("/{size}/{coding}"));
+        let urls = || {
+            ["a.test", "shared.test"].into_iter().flat_map(|host| paths.iter().map(move |path| (host, path)))
+        };
+        node.call(&["deny", &cid]).unwrap();
+        for (host, path) in urls() {
+            assert_eq!([(); 3].map(|()| is_hit(host, path)), [false; 3], "{host}{path}");
+        }
+        node.call(&["deny", "rm", &cid]).unwrap();
+        for (host, path) in urls() {
+            assert_eq!([(); 2].map(|()| is_hit(host, path)), [false, true], "{host}{path}");
         }
     }
 }

@@ -123,7 +123,9 @@ impl Store {
     /// The store is closed, or an I/O error occurs.
     pub fn end_denial(&self, cid: &Cid) -> Result<Option<Denial>, Error> {
         self.inner.check_open()?;
-        Ok(self.inner.own_denials.remove(&self.inner.state, cid)?)
+        let ended = self.inner.own_denials.remove(&self.inner.state, cid)?;
+        self.inner.withheld_version.fetch_add(1, Ordering::Release);
+        Ok(ended)
     }
 
     /// Returns the deny list, the oldest entry first. Does not access the disk.

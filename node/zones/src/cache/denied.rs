@@ -1,16 +1,22 @@
 //! The deny list and compressed responses. A denial names plain bytes, so the store cannot refuse these itself.
 //!
-//! They are decoded once they are stored, so no client waits for that.
+//! While the list has entries, a complete response is decoded before its first hit, or in the background if that is earlier.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Read};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use http::HeaderMap;
+use parking_lot::Mutex;
+use pop_dag::hash::{Digest, sha256};
 use pop_dag::unixfs::{self, ChunkingOptions, FileInput, FileReader};
 use pop_dag::{Block, BlockSink, Cid, SinkError};
 use pop_server::Encoding;
-use pop_store::Store;
+use pop_store::{ObjectBody, Store};
 use pop_units::ByteCount;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::cache::Cache;
 use crate::key::Key;
@@ -21,6 +27,27 @@ use crate::storage::entry::Entry;
 const MAX_CHECKED: ByteCount = ByteCount::MIB.saturating_mul(256);
 /// The number of keys that wait for their check. Beyond it, all responses are checked.
 const MAX_UNCHECKED: usize = 100_000;
+
+/// The number of bodies whose result is remembered. Others are decoded again.
+const MAX_RESULTS: usize = 65_536;
+/// The number of bodies that are decoded at once for requests.
+const MAX_DECODERS: usize = 4;
+
+/// The state of the checks.
+pub(crate) struct DenialChecks {
+    unchecked: Mutex<Unchecked>,
+    /// Whether each body is denied.
+    results: quick_cache::sync::Cache<CheckedBody, bool>,
+    decoders: Arc<Semaphore>,
+}
+
+/// A compressed body, and the version of the deny list for which a result holds.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct CheckedBody {
+    id: Digest,
+    encoding: Encoding,
+    version: u64,
+}
 
 /// A sink that keeps nothing, and fails at the first denied block.
 struct DenialCheck<'a> {
@@ -50,13 +77,23 @@ pub(crate) enum Unchecked {
 /// A reader that ends at its first error. Clients accept a compressed file with other bytes behind it.
 struct UntilError<R>(R);
 
+impl DenialChecks {
+    pub(crate) fn new() -> Self {
+        Self {
+            unchecked: Mutex::new(Unchecked::All),
+            results: quick_cache::sync::Cache::new(MAX_RESULTS),
+            decoders: Arc::new(Semaphore::new(MAX_DECODERS)),
+        }
+    }
+}
+
 impl Cache {
     /// Notes that the responses for a key have changed.
     pub(crate) fn note_unchecked(&self, key: &Key) {
         if !self.store.has_denials() {
             return;
         }
-        let mut unchecked = self.unchecked.lock();
+        let mut unchecked = self.denials.unchecked.lock();
         match &mut *unchecked {
             Unchecked::Keys(keys) if keys.len() < MAX_UNCHECKED => _ = keys.insert(*key),
             Unchecked::Keys(_) | Unchecked::All => *unchecked = Unchecked::All,
@@ -64,38 +101,104 @@ impl Cache {
     }
 
     pub(crate) fn take_unchecked(&self) -> Unchecked {
-        std::mem::replace(&mut self.unchecked.lock(), Unchecked::Keys(HashSet::new()))
+        std::mem::replace(&mut self.denials.unchecked.lock(), Unchecked::Keys(HashSet::new()))
+    }
+
+    /// Returns whether a complete response is plain, or is known not to be the compressed form of a denied file.
+    pub(crate) fn has_passed_denials(
+        &self,
+        head: &HeaderMap,
+        small: Option<&ObjectBody>,
+        roots: &[Cid],
+    ) -> bool {
+        self.checked_body(head, small, roots)
+            .is_none_or(|body| self.denials.results.get(&body) == Some(false))
+    }
+
+    /// Removes the entries whose bodies have arrived and are denied, or cannot be checked in time. Cancel safe.
+    pub(super) async fn drop_denied_before_use(self: &Arc<Self>, entries: &[Arc<Entry>]) {
+        for entry in entries {
+            match timeout(self.limits.stall, self.is_denied(entry)).await {
+                Ok(Some(false)) => {}
+                Ok(Some(true)) => self.refuse(entry),
+                Ok(None) | Err(_) => self.entries.remove_body(entry),
+            }
+        }
     }
 
     /// Removes the complete responses for a key that are the compressed form of a denied file, and adds to `search` what it has
     /// done. Blocks the thread.
     pub(crate) fn drop_if_denied(&self, key: &Key, search: &mut DenialSearch) {
-        let version = self.entries.objects.withheld_version();
-        for entry in self.entries.load(key) {
-            let checked_at = &entry.parts.denials_checked_at;
-            if checked_at.load(Ordering::Relaxed) == version || self.stop.is_cancelled() {
-                continue;
-            }
-            let Some(check) = self.decode(&entry) else { continue };
-            search.checked += check.size;
-            if check.is_denied {
-                self.flights.set_refusal(key, Some(Refusal::Withheld));
-                self.entries.remove_body(&entry);
+        for entry in self.entries.load(key).iter().take_while(|_| !self.stop.is_cancelled()) {
+            let Some((body, roots)) = self.body_to_check(entry) else { continue };
+            let is_denied = self.denials.results.get(&body).or_else(|| {
+                let check = self.decode(entry, body.encoding, &roots)?;
+                search.checked += check.size;
+                self.denials.results.insert(body, check.is_denied);
+                Some(check.is_denied)
+            });
+            if is_denied == Some(true) {
+                self.refuse(entry);
                 search.responses += 1;
-                search.roots.extend(entry.parts.committed_roots().unwrap_or_default());
-            } else {
-                checked_at.store(version, Ordering::Relaxed);
+                search.roots.extend(roots);
             }
         }
     }
 
+    /// Returns `None` if the body cannot be read. Cancel safe.
+    async fn is_denied(self: &Arc<Self>, entry: &Arc<Entry>) -> Option<bool> {
+        // The commit refuses a plain body, and gives a compressed one its CID.
+        let parts = &entry.parts;
+        loop {
+            let changed = parts.changed.notified();
+            if !parts.awaits_commit() || parts.is_dropped.load(Ordering::Relaxed) {
+                break;
+            }
+            changed.await;
+        }
+        let Some((body, roots)) = self.body_to_check(entry) else { return Some(false) };
+        let (cache, entry, encoding) = (Arc::clone(self), Arc::clone(entry), body.encoding);
+        let decode = async {
+            let permit = Arc::clone(&self.denials.decoders).acquire_owned().await.map_err(drop)?;
+            let decode = move || {
+                let _permit = permit;
+                cache.decode(&entry, encoding, &roots).map(|check| check.is_denied)
+            };
+            self.pool.run(decode).await.ok().flatten().ok_or(())
+        };
+        self.denials.results.get_or_insert_async(&body, decode).await.ok()
+    }
+
+    fn refuse(&self, entry: &Entry) {
+        self.flights.set_refusal(&entry.key, Some(Refusal::Withheld));
+        self.entries.remove_body(entry);
+    }
+
     /// Returns `None` for a response that is plain or incomplete.
-    fn decode(&self, entry: &Entry) -> Option<DenialCheck<'_>> {
-        let encoding = Encoding::of(&entry.headers()).filter(|encoding| *encoding != Encoding::Identity)?;
+    fn body_to_check(&self, entry: &Entry) -> Option<(CheckedBody, Vec<Cid>)> {
         let roots = entry.parts.committed_roots()?;
+        Some((self.checked_body(&entry.headers(), entry.parts.small.as_ref(), &roots)?, roots))
+    }
+
+    fn checked_body(
+        &self,
+        head: &HeaderMap,
+        small: Option<&ObjectBody>,
+        roots: &[Cid],
+    ) -> Option<CheckedBody> {
+        let encoding = Encoding::of(head).filter(|encoding| *encoding != Encoding::Identity)?;
+        let of_roots = || sha256(&Vec::from_iter(roots.iter().flat_map(Cid::to_bytes)));
+        let id = small.map_or_else(of_roots, |body| body.digest);
+        Some(CheckedBody { id, encoding, version: self.entries.objects.withheld_version() })
+    }
+
+    /// Returns `None` if a ref was evicted. Blocks the thread.
+    fn decode(&self, entry: &Entry, encoding: Encoding, roots: &[Cid]) -> Option<DenialCheck<'_>> {
+        // An eviction would look like the end of the file.
+        let _guards = Vec::from_iter(roots.iter().map(|root| self.store.protect(root)));
         let small = entry.parts.small.as_ref().map_or(&[][..], |body| &body.data);
         let mut body: Box<dyn Read> = Box::new(io::Cursor::new(small));
-        for root in &roots {
+        for root in roots {
             body = Box::new(body.chain(FileReader::open(root, &self.store).ok()?));
         }
         let mut plain = UntilError(encoding.decoder(body)).take(MAX_CHECKED.get());

@@ -136,6 +136,11 @@ impl Flights {
         }
     }
 
+    /// Lets the cache try again to store all responses that it has refused as denied.
+    pub(crate) fn forget_withheld(&self) {
+        self.refusals.retain(|_, noted| noted.refusal != Refusal::Withheld);
+    }
+
     /// Notes whether a request has got the head of a response, and returns the result.
     pub(crate) fn on_result<T>(
         &self,

@@ -109,7 +109,7 @@ fn commit_group(cache: &Cache, group: Vec<Commit>) -> Result<(), pop_store::Erro
         staged.staging.clone().commit_unlisted(refs)?;
     }
     for StagedPart { commit, range, root } in parts {
-        commit.entry.parts.state.lock().insert(range.clone(), PartSource::Ref(root));
+        commit.entry.parts.update(|state| state.insert(range.clone(), PartSource::Ref(root)));
         cache.guards.protect(&commit.entry.parts, &range);
         cache.entries.mark_changed(&commit.entry.key);
         if commit.is_copy {

@@ -148,12 +148,18 @@ impl<'a> HitSearch<'a> {
                 || small.map_or(matches!(variant.body, VariantBody::Detached(..)), |body| {
                     store.is_withheld(&body.cid())
                 })
+                || (store.has_denials() && !self.has_passed_denials(variant, small))
             {
                 return false;
             }
             variant.checked_at.store(version, Relaxed);
         }
         true
+    }
+
+    fn has_passed_denials(&self, variant: &Variant, small: Option<&ObjectBody>) -> bool {
+        let root = if let VariantBody::Ref(root) = &variant.body { Some(**root) } else { None };
+        self.cache.has_passed_denials(&parse_head(&variant.head), small, root.as_slice())
     }
 
     fn plan(&self, variant: &Variant, age: HeaderValue) -> Planned {

@@ -277,6 +277,7 @@ impl Entries {
                 && !parts.is_dropped.swap(true, Ordering::Relaxed)
             {
                 table.dropped.push(Arc::clone(parts));
+                parts.changed.notify_waiters();
             }
         }
         if variants.unsaved_at.replace(table.clock).is_none() {

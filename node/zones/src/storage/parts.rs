@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use http::HeaderValue;
@@ -39,8 +39,6 @@ pub(crate) struct Parts {
     pub(crate) small: Option<ObjectBody>,
     /// Whether an entry with this body was the last one, and was removed.
     pub(crate) is_dropped: AtomicBool,
-    /// The version of the deny list with which its plain form was last checked.
-    pub(crate) denials_checked_at: AtomicU64,
     pub(crate) state: Mutex<PartsState>,
     /// Notified after each change of the state.
     pub(crate) changed: Notify,
@@ -154,15 +152,7 @@ impl Parts {
             state.insert(0..ByteCount::of(data).get(), PartSource::Memory(data.clone()));
         }
         let (is_dropped, changed) = (AtomicBool::new(false), Notify::new());
-        Arc::new(Self {
-            validator,
-            key,
-            small,
-            is_dropped,
-            denials_checked_at: AtomicU64::new(0),
-            state: Mutex::new(state),
-            changed,
-        })
+        Arc::new(Self { validator, key, small, is_dropped, state: Mutex::new(state), changed })
     }
 
     /// Changes the state, and wakes the readers.
@@ -190,6 +180,16 @@ impl Parts {
         let is_committed = self.small.is_some()
             || state.size == Some(refs.iter().map(|(range, _)| range.end - range.start).sum());
         is_committed.then(|| refs.into_iter().map(|(_, root)| root).collect())
+    }
+
+    /// Returns whether all bytes have arrived, and some are no ref yet.
+    pub(crate) fn awaits_commit(&self) -> bool {
+        let state = self.state.lock();
+        let has_arrived = state.size.is_some_and(|size| state.covers(&(0..size)))
+            && state.fills.iter().all(|fill| fill.position() >= fill.range.end);
+        let is_storable = !state.is_unstorable;
+        drop(state);
+        has_arrived && is_storable && self.committed_roots().is_none()
     }
 
     /// Returns whether an offset is far ahead of the arriving body, with which no range can be combined for lack of a validator.

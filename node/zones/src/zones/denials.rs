@@ -38,6 +38,11 @@ impl Zones {
         }
     }
 
+    /// Stores responses again that were refused for a denial, because one has ended.
+    pub fn on_denial_end(&self) {
+        self.cache.flights.forget_withheld();
+    }
+
     /// Durably removes the compressed responses of denied files. Decodes all compressed responses, tells `on_progress` the
     /// number of their plain bytes so far, and blocks the thread.
     ///

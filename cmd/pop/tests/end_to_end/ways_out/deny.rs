@@ -251,6 +251,8 @@ fn a_new_backup_has_the_other_files_of_roots_sites_and_shares() {
     // The second backup must leave the copies of the first as they are.
     for (file, backup) in [(&files[1], "first"), (&files[0], "second")] {
         node.call(&["deny", &file.cid, "--shared", "delete"]).unwrap();
+        let sent = http::send_to_host(node.gateway().unwrap(), "a.test", "/a.bin", "").unwrap();
+        assert_eq!(sent.read_response().unwrap().head.status, 410);
         let written = node.call(&[&["backup", backup], &options[..]].concat()).unwrap();
         assert_eq!((&written["content"]["roots"], &written["content"]["incomplete"]), (&2.into(), &0.into()));
         assert_eq!(written["private"], 1);

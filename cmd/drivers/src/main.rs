@@ -135,7 +135,7 @@ usage: cargo drivers COMMAND
       [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,new-tls,hits-http2,hits-60mib,
       many-urls,cold,million-urls,crawler,changes,traces,ten-million,statistics,site,site-rules,first-deploy,misses,
       large,memory,deploy,rules,failover,websockets,upload,mix,mix-304,mix-compress,app,app-holder,app-holder-large,
-      cid,instructions,lossy-link] [--address IP] [--pop PATH] [--dir DIR] [--json]
+      cid,instructions,app-instructions,lossy-link] [--address IP] [--pop PATH] [--dir DIR] [--json]
   bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs Node.js 26
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
   cdn               run servers in two places and a home behind a NAT as one CDN, in network namespaces; needs root,

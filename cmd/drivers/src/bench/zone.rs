@@ -58,7 +58,7 @@ struct ZoneBench {
     varnish: Varnish,
 }
 
-const MEASUREMENTS: [Measurement<ZoneBench>; 35] = [
+const MEASUREMENTS: [Measurement<ZoneBench>; 36] = [
     ("hits", |bench| hits::measure_zone(bench, SMALL_SIZE, false)),
     ("hits-tls", |bench| hits::measure_zone(bench, SMALL_SIZE, true)),
     ("hits-1mib", |bench| hits::measure_zone(bench, ByteCount::MIB, false)),
@@ -92,7 +92,8 @@ const MEASUREMENTS: [Measurement<ZoneBench>; 35] = [
     ("app-holder", uncached::measure_json_through_holder),
     ("app-holder-large", uncached::measure_large_through_holder),
     ("cid", hits::measure_cid),
-    ("instructions", instructions::measure),
+    ("instructions", instructions::measure_hit),
+    ("app-instructions", instructions::measure_call),
     ("lossy-link", lossy_link::measure),
 ];
 
@@ -159,6 +160,7 @@ fn check_programs(measurement: &str) -> Result<()> {
         }
         "app" => program::check_installed(&[h2load, caddy]),
         "instructions" => program::check_installed(&[("valgrind", "valgrind")]),
+        "app-instructions" => program::check_installed(&[h2load, ("valgrind", "valgrind")]),
         "lossy-link" => {
             ensure!(rustix::process::geteuid().is_root(), "lossy-link needs root; select others with --only");
             program::check_installed(&[caddy, ("curl", "curl"), ("ip", "iproute2"), ("nft", "nftables")])

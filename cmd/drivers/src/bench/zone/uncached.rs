@@ -39,7 +39,7 @@ const NGINX_APP: &str = "proxy_set_header X-Forwarded-For $proxy_add_x_forwarded
 const NGINX_STREAM_UPLOADS: &str = "proxy_request_buffering off;";
 
 /// An application that answers with 1 KB of JSON. It is an nginx, which leaves most of the CPU time to the proxies.
-struct JsonOrigin {
+pub(super) struct JsonOrigin {
     nginx: TemporaryServer<Nginx>,
     body: String,
 }
@@ -55,7 +55,7 @@ struct TwoHops {
 }
 
 impl JsonOrigin {
-    fn start(bench: &ZoneBench) -> Result<Self> {
+    pub(super) fn start(bench: &ZoneBench) -> Result<Self> {
         let body = serde_json::json!({ "text": "word ".repeat(200) }).to_string();
         let locations = format!(
             "location = /status {{ stub_status; }}
@@ -66,8 +66,14 @@ impl JsonOrigin {
         Ok(Self { nginx: proxies::start_nginx(bench, "", &locations)?, body })
     }
 
-    fn address(&self) -> SocketAddr {
+    pub(super) fn address(&self) -> SocketAddr {
         self.nginx.server.address.plain
+    }
+
+    /// Returns `GET`s of random URLs for one connection.
+    pub(super) fn load(&self, count: u64) -> Result<H2Load> {
+        let path = |_| format!("/api/items/{}", rand::random_range(0..URLS));
+        Ok(H2Load::new((0..count).map(path).collect(), count * u64::try_from(self.body.len())?))
     }
 
     /// Returns the number of requests so far, including the one for this number.
@@ -90,12 +96,9 @@ impl JsonOrigin {
         let post =
             vec![format!("--data={}", path_to_str(&file)?), "-Hcontent-type: application/json".to_owned()];
         let count = bench.seconds.max(1) * REQUESTS_PER_SECOND;
-        let bytes = count * u64::try_from(self.body.len())?;
-        let path = |_| format!("/api/items/{}", rand::random_range(0..URLS));
         let arguments = if method == "POST" { post } else { Vec::new() };
-        let load =
-            |_| H2Load { arguments: arguments.clone(), ..H2Load::new((0..count).map(path).collect(), bytes) };
-        let loads: Vec<H2Load> = (0..CONNECTIONS).map(load).collect();
+        let load = |_| Ok(H2Load { arguments: arguments.clone(), ..self.load(count)? });
+        let loads: Vec<H2Load> = (0..CONNECTIONS).map(load).collect::<Result<_>>()?;
         let total = count * u64::try_from(loads.len())?;
         for server in servers {
             h2load::run(server, &loads)?;

@@ -1,14 +1,16 @@
-//! What the tasks of a node share: the pool for blocking work, locks by key, the time, and errors as text.
+//! What the tasks of a node share: the pool for blocking work, threads with a runtime, locks by key, the time, and errors as text.
 
 mod keyed_semaphore;
 pub mod limiter;
 mod name_locks;
 mod pool;
+mod runtime_thread;
 mod task_lock;
 
 pub use self::keyed_semaphore::{KeyedPermit, KeyedSemaphore};
 pub use self::name_locks::{NameLock, NameLocks};
 pub use self::pool::{Cancel, CancelGuard, Pool, PoolClosed};
+pub use self::runtime_thread::RuntimeThread;
 pub use self::task_lock::TaskLock;
 pub use pop_os::text::{awaited_path, check_answers, error_chain, find_hanging};
 

@@ -63,7 +63,9 @@ impl Driver {
             return;
         }
         let search = mdns::tokio::Behaviour::new(mdns::Config::default(), *self.swarm.local_peer_id());
-        match search.and_then(|search| Ok(Filtered::new(search, OwnRuntime::start("mdns")?))) {
+        match search
+            .and_then(|search| Ok(Filtered::new(search, OwnRuntime(pop_task::RuntimeThread::start("mdns")?))))
+        {
             Ok(mut search) => {
                 // The behaviour answers with the addresses that it learns from these events.
                 for addr in &listening {

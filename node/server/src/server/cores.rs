@@ -1,20 +1,20 @@
 //! The threads that serve visitors. Each has a runtime of its own, so a request and its connection to the origin stay on one core.
+//!
+//! The order of tasks matters. Tokio's runtime for several threads runs the task that was woken last first, so a connection would
+//! write each response alone. Here it runs after all responses that are ready, and writes them together.
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, Runtime};
-
-/// How long a thread for blocking work waits for more. It then gives up the pages of its heap.
-const BLOCKING_THREAD_IDLE: Duration = Duration::from_millis(500);
+use pop_task::RuntimeThread;
+use tokio::runtime::Handle;
 
 /// The runtimes. Without any, connections stay on the runtime that has accepted them. Dropping it ends their tasks.
 #[derive(Default)]
 pub(super) struct Cores(Vec<Core>);
 
 struct Core {
-    runtime: Runtime,
+    runtime: RuntimeThread,
     /// Each connection has a clone.
     connections: Arc<()>,
 }
@@ -30,12 +30,7 @@ impl Cores {
         let workers = Handle::current().metrics().num_workers();
         let mut cores = Self::default();
         for _ in (0..workers).filter(|_| workers > 1) {
-            let runtime = Builder::new_multi_thread()
-                .worker_threads(1)
-                .thread_name("pop-gateway")
-                .thread_keep_alive(BLOCKING_THREAD_IDLE)
-                .enable_all()
-                .build()?;
+            let runtime = RuntimeThread::start("pop-gateway")?;
             cores.0.push(Core { runtime, connections: Arc::default() });
         }
         Ok(cores)
@@ -45,13 +40,6 @@ impl Cores {
     pub(super) fn choose(&self) -> Option<(&Handle, CorePlace)> {
         let core = self.0.iter().min_by_key(|core| Arc::strong_count(&core.connections))?;
         Some((core.runtime.handle(), CorePlace { _counted: Arc::clone(&core.connections) }))
-    }
-}
-
-impl Drop for Cores {
-    fn drop(&mut self) {
-        // A task must not wait for the end of a runtime.
-        self.0.drain(..).for_each(|core| core.runtime.shutdown_background());
     }
 }
 
@@ -70,5 +58,19 @@ mod tests {
         assert_eq!(std::collections::HashSet::from(threads).len(), 3);
         drop(second);
         assert_eq!(thread(&cores.choose().unwrap()).await, threads[1]);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_connection_runs_after_all_responses_that_are_ready() {
+        let cores = Cores::start().unwrap();
+        let connection = async {
+            let (sender, mut responses) = tokio::sync::mpsc::channel(10);
+            for number in 0..10 {
+                let sender = sender.clone();
+                tokio::spawn(async move { sender.send(number).await });
+            }
+            responses.recv_many(&mut Vec::new(), 10).await
+        };
+        assert_eq!(cores.choose().unwrap().0.spawn(connection).await.unwrap(), 10);
     }
 }

@@ -25,7 +25,10 @@ fn pop(user: &Node, args: &[&str]) -> Command {
 /// Like [`pop`], but the command runs on a terminal.
 fn on_terminal(user: &Node, line: &str) -> Command {
     let (inner, mut script) = (pop(user, &[]), Command::new("script"));
-    script.args(["-qefc", &format!("exec \"$PROGRAM\" {line}"), "/dev/null"]).current_dir(user.file(""));
+    // Below `nohup`, the command would outlive its terminal.
+    script
+        .args(["-qefc", &format!("exec env --default-signal=HUP \"$PROGRAM\" {line}"), "/dev/null"])
+        .current_dir(user.file(""));
     script.env_clear().envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
     script.env("PROGRAM", inner.get_program()).stdin(std::process::Stdio::null());
     script

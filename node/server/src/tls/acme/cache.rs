@@ -103,8 +103,7 @@ impl AcmeCache {
 
     /// Removes the stored backoff, if there is one.
     pub(super) fn remove_backoff(&self) -> Result<(), TlsError> {
-        let path = self.backoff_path();
-        with_file(&path, || if_exists(std::fs::remove_file(&path))).map(drop)
+        remove_if_exists(&self.backoff_path())
     }
 
     fn order_path(&self) -> PathBuf {
@@ -123,8 +122,7 @@ impl AcmeCache {
 
     /// Removes that order, if there is one.
     pub(super) fn remove_order(&self) -> Result<(), TlsError> {
-        let path = self.order_path();
-        with_file(&path, || if_exists(std::fs::remove_file(&path))).map(drop)
+        remove_if_exists(&self.order_path())
     }
 
     /// Reads the open challenges in the file with this name; `None` if there never were any.
@@ -217,6 +215,10 @@ fn folder_name(directory: &str) -> String {
 /// Reads a file; `None` if it does not exist.
 fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
     with_file(path, || if_exists(read_file(path, MAX_FILE).map_err(|error| error.source)))
+}
+
+fn remove_if_exists(path: &Path) -> Result<(), TlsError> {
+    with_file(path, || if_exists(std::fs::remove_file(path))).map(drop)
 }
 
 fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -167,6 +167,41 @@ fn a_site_gives_a_lifetime_only_to_the_files_of_a_framework() {
 }
 
 #[test]
+fn a_deploy_that_edits_a_script_with_an_added_lifetime_is_refused() {
+    const SCRIPT: &str = "/shop/_astro/page.Bx3a9_kQ.js";
+    let node = Node::start(&GATEWAY).unwrap();
+    let mut visitor = ReturningVisitor::new(&node.gateway().unwrap(), HOST);
+    let deploy = |path: &str, version: u8, headers: &str| {
+        let _ = fs::remove_dir_all(node.file("site"));
+        let file = node.file(&format!("site{path}"));
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, script(version)).unwrap();
+        fs::write(node.file("site/index.html"), "page").unwrap();
+        fs::write(node.file("site/_headers"), headers).unwrap();
+        node.call(&["site", "deploy", HOST, "site"])
+    };
+    for (path, version) in [(&*url(1), 1), (&*url(1), 2), (SCRIPT, 1), (SCRIPT, 1)] {
+        deploy(path, version, "").unwrap();
+    }
+    assert!(deploy(SCRIPT, 2, "").unwrap_err().assert_code(6).contains(SCRIPT));
+    assert!(visitor.load(SCRIPT).unwrap().data == script(1));
+    node.call(&["site", "deploy", HOST, "site", "--preview", "next"]).unwrap();
+    assert!(node.call(&["site", "promote", HOST, "next"]).unwrap_err().assert_code(6).contains(SCRIPT));
+    // Browsers keep the file beyond the next version.
+    deploy("/shop/_astro/page.Cx3a9_kQ.js", 3, "").unwrap();
+    let refusal = deploy(SCRIPT, 2, "").unwrap_err().to_string();
+    assert!(refusal.contains("`/shop/_astro/*`"), "{refusal}");
+    for version in [2, 3] {
+        deploy(SCRIPT, version, "/shop/_astro/*\n  Cache-Control: no-cache\n").unwrap();
+        let loaded = visitor.load(SCRIPT).unwrap();
+        assert!(loaded.data == script(version) && loaded.head.header("cache-control") == Some("no-cache"));
+    }
+    // After a rollback, browsers would use it for the file of that version, and another member may give it a lifetime.
+    node.call(&["config", "set", "differences", "off"]).unwrap();
+    deploy(SCRIPT, 4, "").unwrap_err().assert_code(6);
+}
+
+#[test]
 fn the_only_user_of_an_application_gets_differences_of_confirmed_files() {
     let (_node, _origin, _, mut visitor) = start_zone(&["--compress", "--app"], "public, max-age=3600");
     visitor.headers = "Cookie: session=1\r\n".to_owned();

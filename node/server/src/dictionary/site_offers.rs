@@ -52,11 +52,11 @@ impl DirectoryOffers {
 /// Returns the headers that offer a file of a site, unless it has no lifetime or `_headers` decides otherwise.
 ///
 /// A browser keeps no dictionary without a lifetime. A name that only looks like a hash can get other content, so pop adds one
-/// only in the folders of frameworks.
+/// only in the folders of frameworks, and a deploy refuses to change such a file.
 pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderMap> {
     let offer = offer(url)?;
     let mut added = HeaderMap::from_iter([(USE_AS_DICTIONARY, offer.clone())]);
-    if FRAMEWORK_FOLDERS.iter().any(|folder| url.path().contains(folder))
+    if framework_folder(url.path()).is_some()
         && url.path().rsplit('/').next().and_then(split_at_hash).is_some()
     {
         added.insert(header::CACHE_CONTROL, KEPT_AS_DICTIONARY);
@@ -64,6 +64,19 @@ pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderMap> {
     let mut changed = added.clone();
     changes.apply(&mut changed);
     (has_lifetime(&changed) && changed.get(USE_AS_DICTIONARY) == Some(&offer)).then_some(added)
+}
+
+/// Returns whether [`offer_of_site`] gives a file a lifetime that `_headers` does not replace.
+pub fn adds_lifetime(url: &Uri, changes: &HeaderChanges) -> bool {
+    offer_of_site(url, changes).is_some_and(|mut added| {
+        changes.apply(&mut added);
+        added.get(header::CACHE_CONTROL) == Some(&KEPT_AS_DICTIONARY)
+    })
+}
+
+/// Returns the start of a URL path, up to the end of a folder whose files a framework names by their content.
+pub fn framework_folder(path: &str) -> Option<&str> {
+    FRAMEWORK_FOLDERS.iter().find_map(|folder| path.get(..path.find(folder)? + folder.len()))
 }
 
 /// Returns whether the `Cache-Control` of a response lets a browser keep it as a dictionary.

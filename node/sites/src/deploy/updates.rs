@@ -155,9 +155,9 @@ impl Comparison<'_> {
         for entry in new.into_iter().filter(|entry| old.get(&entry.name) != Some(&entry.cid)) {
             if self.changed.len() + self.directories > MAX_CHANGES {
                 return Ok(false);
-            } else if self.is_directory(entry.cid) {
+            } else if is_directory(self.store, &entry.cid) {
                 self.directories += 1;
-                let before = old.get(&entry.name).copied().filter(|cid| self.is_directory(*cid));
+                let before = old.get(&entry.name).copied().filter(|cid| is_directory(self.store, cid));
                 path.push(entry.name);
                 let is_whole = self.visit(path, before, entry.cid)?;
                 path.pop();
@@ -201,18 +201,18 @@ impl Comparison<'_> {
         !(before.hides(&old) || now.hides(&old) || now.says_gone(&old) || now.hides(&new))
             && urls.iter().zip(&self.rules).all(is_offered)
     }
-
-    fn is_directory(&self, cid: Cid) -> bool {
-        !pop_dag::is_leaf(&cid)
-            && unixfs::resolve(&cid, &[], self.store).is_ok_and(|found| found.kind == EntryKind::Directory)
-    }
 }
 
-fn url(directory: &[String], file: &Entry) -> String {
+pub(super) fn is_directory(store: &Store, cid: &Cid) -> bool {
+    !pop_dag::is_leaf(cid)
+        && unixfs::resolve(cid, &[], store).is_ok_and(|found| found.kind == EntryKind::Directory)
+}
+
+pub(super) fn url(directory: &[String], file: &Entry) -> String {
     encode_path(directory.iter().chain([&file.name]).map(String::as_str), false)
 }
 
-fn read_rules(store: &Store, root: &Cid) -> Result<(SiteRedirects, SiteHeaders)> {
+pub(super) fn read_rules(store: &Store, root: &Cid) -> Result<(SiteRedirects, SiteHeaders)> {
     let read = |name: &str| -> Result<String> {
         let file = unixfs::lookup(root, name, store)?;
         let bytes = file.map(|file| read_file(store, &file.cid)).transpose()?.unwrap_or_default();
@@ -225,7 +225,7 @@ fn read_rules(store: &Store, root: &Cid) -> Result<(SiteRedirects, SiteHeaders)>
 }
 
 /// Returns a file that the rules or [`SIZES`] have limited.
-fn read_file(store: &Store, cid: &Cid) -> Result<Vec<u8>> {
+pub(super) fn read_file(store: &Store, cid: &Cid) -> Result<Vec<u8>> {
     let mut data = Vec::new();
     unixfs::read_range(cid, 0..*SIZES.end(), store, &mut data, &mut |_| {})?;
     Ok(data)

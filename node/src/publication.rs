@@ -44,7 +44,7 @@ pub(crate) async fn prepare(node: &NodeState, root: Cid) -> Result<()> {
 
 /// Fails if a stored root would give priced data away, once it is pinned and published. Cancel safe.
 ///
-/// The name of a site needs no such check, because every visitor gets its files for free.
+/// The name of a site has no such check, so that no deploy fails for it. Sold blocks keep their price there too.
 pub(crate) async fn check_prices(node: &NodeState, root: Cid) -> Result<()> {
     let store = node.store.clone();
     let private = node.private.clone();
@@ -92,6 +92,7 @@ pub(crate) async fn publish(node: &NodeState, root: Cid) -> Result<bool> {
 /// # Errors
 /// The root would give priced data away.
 pub(crate) fn publish_stored(store: &Store, private: &PrivateContent, root: &Cid) -> Result<bool> {
+    let _hold = store.hold_prices(false);
     let is_pinned = store.ref_meta(root)?.is_some_and(|found| found.pinned);
     NewPublication { is_pinned, ..NewPublication::pinned(root, store, private.store()) }
         .check_keeps_prices()?;

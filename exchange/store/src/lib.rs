@@ -106,7 +106,7 @@ pub use crate::store::idle::IdleStaging;
 pub use crate::store::in_place::{FilesInPlace, InPlace};
 pub use crate::store::objects::Objects;
 pub use crate::store::open::OpenReport;
-pub use crate::store::prices::RootPrice;
+pub use crate::store::prices::{PriceHold, RootPrice};
 pub use crate::store::repair::{PinCorrections, STALE_RECORDS, StateRepair, repair_state};
 pub use crate::store::reservation::Reservation;
 pub use crate::store::staging::{BlockHolders, Staging};

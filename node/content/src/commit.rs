@@ -4,7 +4,7 @@ use pop_api_error::{ApiError, Result};
 use pop_dag::Cid;
 use pop_dag::unixfs::NamedRoot;
 use pop_rpc::ErrorCode;
-use pop_store::{NamedEntry, Ref, Staging, Store};
+use pop_store::{NamedEntry, PriceHold, Ref, Staging, Store};
 use pop_task::unix_seconds;
 use pop_units::{ByteCount, PricePerByte};
 
@@ -33,10 +33,19 @@ pub enum OtherAudience {
 }
 
 impl CommitOptions {
+    /// Returns the guard that is needed from [`Self::record_price`] until the commit to `store`. Blocks the thread.
+    pub(super) fn hold_prices<'a>(&'a self, store: &'a Store) -> PriceHold<'a> {
+        self.public_store(store).hold_prices(self.price.is_some())
+    }
+
+    const fn public_store<'a>(&'a self, store: &'a Store) -> &'a Store {
+        if let Some(OtherAudience::Public(public)) = &self.other { public } else { store }
+    }
+
     /// Records the price of a root before it is committed to `store`. The public store has all prices. Without a price, fails
-    /// if the root would give the node's price to blocks that have their own. Blocks the thread.
+    /// if another root sells data of it. Blocks the thread.
     pub(super) fn record_price(&self, store: &Store, staging: &Staging, root: &Cid) -> Result<()> {
-        let public = if let Some(OtherAudience::Public(public)) = &self.other { public } else { store };
+        let public = self.public_store(store);
         let private =
             if let Some(OtherAudience::Private(private)) = &self.other { private.store() } else { None };
         let publication = NewPublication { blocks: staging, ..NewPublication::pinned(root, store, private) };
@@ -44,7 +53,7 @@ impl CommitOptions {
             let compared = ComparedRoot { root, source: store, blocks: staging, public };
             let step =
                 |first: &Cid, others: &str| format!("first run `pop price set {first} \"{price}\"{others}`");
-            refuse_unpriced(&compared.find_unpriced(price, self.node_price)?, self.node_price, step)?;
+            refuse_unpriced(&compared.find_unpriced(price)?, self.node_price, step)?;
         }
         // Without a price, a stored copy keeps its floor, so that a mistake does not give it away.
         if self.price.is_some() || !public.has(root)? {
@@ -108,6 +117,7 @@ pub(super) fn commit_tx(
     let keys = tx.entries().map(key).collect();
     let new_ref =
         Ref { keys, complete: true, pinned: options.pin, last_used: unix_seconds(), ..Ref::new(root) };
+    let _hold = options.hold_prices(store);
     options.record_price(store, &staging, &root)?;
     staging.commit_published(vec![new_ref])?;
     Ok(root)

@@ -1,5 +1,9 @@
 //! `deny`: finds content in both stores, puts it on the deny list, and deletes it.
 
+mod default_chunks;
+
+use std::collections::BTreeSet;
+
 use pop_api_error::{ApiError, Result};
 use pop_dag::unixfs::{self, ResolveError};
 use pop_dag::{Cid, identity_data};
@@ -8,6 +12,7 @@ use pop_store::{DenialPlan, Store};
 use pop_task::{error_chain, unix_seconds};
 use pop_units::ByteCount;
 
+use self::default_chunks::DefaultChunks;
 use crate::private::PrivateContent;
 use crate::remove::list_roots;
 
@@ -39,16 +44,33 @@ pub(crate) fn check_path(store: &Store, root: &Cid, path: &[String]) -> Result<(
     }
 }
 
-/// Returns the blocks of some content in both stores. Blocks the thread.
+/// Returns the blocks of some content in both stores, and those of its files in the default chunks, which zones use. Tells
+/// `on_read` the number of bytes that it has read for that, and blocks the thread.
 ///
 /// # Errors
 /// The CID contains its data, or a store cannot be read.
-pub fn plan(public: &Store, private: &PrivateContent, cid: Cid) -> Result<DenialPlan> {
+pub fn plan(public: &Store, private: &PrivateContent, cid: Cid, on_read: &dyn Fn(u64)) -> Result<DenialPlan> {
     if identity_data(&cid).is_some() {
         let message = format!("{cid} contains its own data, so no block can be refused");
         return Err(ApiError::new(ErrorCode::BadInput, message).with_hint("deny the directory that lists it"));
     }
-    Ok(DenialPlan::new(cid, stores(public, private))?)
+    let stores = stores(public, private);
+    let mut plan = DenialPlan::new(cid, stores.clone())?;
+    let mut chunks = DefaultChunks::new(on_read);
+    for store in &stores {
+        let mut forms = BTreeSet::from([cid]);
+        // With its bytes, the plan finds the other encodings of each chunk.
+        if !stores.iter().any(|store| store.has(&cid).unwrap_or(false)) {
+            forms.extend(chunks.find_forms(store, &cid)?);
+        }
+        for form in forms {
+            if form != cid {
+                plan.add(form)?;
+            }
+            chunks.add_to_plan(store, &form, &mut plan)?;
+        }
+    }
+    Ok(plan)
 }
 
 /// Denies the blocks of a plan, and deletes them from both stores. A second call continues after an error. Blocks the thread.

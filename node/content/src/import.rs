@@ -191,6 +191,7 @@ fn commit_archive(
     if cancel.is_cancelled() {
         return Err(SinkError::new(Cancelled).into());
     }
+    let _hold = options.commit.hold_prices(store);
     outcome.roots.iter().try_for_each(|root| options.commit.record_price(store, staging, root))?;
     staging.clone().commit_published(refs)?;
     Ok(outcome)

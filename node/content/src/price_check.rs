@@ -1,9 +1,10 @@
-//! The checks that no data are given away by mistake. A block has the lowest price of its roots, so a root without a price of its
-//! own must not share data with one that is sold for more, whichever comes first.
+//! The checks that a root without a price shares no data with one that is sold, whichever comes first. It would get that price by
+//! surprise if it has the same blocks, and give the data away if it has other chunks.
 
 use std::cell::RefCell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fs::File;
 use std::hash::{DefaultHasher, Hasher};
 
 use pop_api_error::{ApiError, Result};
@@ -21,7 +22,7 @@ const TRIVIAL: ByteCount = ByteCount::new(4);
 /// The files below a root, by their sizes.
 type Files = BTreeMap<ByteCount, Vec<Cid>>;
 
-/// A source that keeps the first error of the disk. Such an error can pass, and the block would then be sent after all.
+/// A source that keeps the first error of the disk, or of a file that was added in place. Such an error can pass, and the block would then be sent after all.
 struct CheckedReads<'a> {
     blocks: &'a dyn BlockSource,
     error: RefCell<Option<pop_store::Error>>,
@@ -32,7 +33,7 @@ struct CheckedReads<'a> {
 pub struct NewPublication<'a> {
     /// The root.
     pub root: &'a Cid,
-    /// Whether it is or gets pinned. Only then does its price apply to the blocks that other roots have too.
+    /// Whether it is or gets pinned. Only then are its blocks compared, and not just its files.
     pub is_pinned: bool,
     /// The store in which it is stored or staged.
     pub source: &'a Store,
@@ -58,15 +59,31 @@ pub struct ComparedRoot<'a> {
 }
 
 impl ComparedRoot<'_> {
-    /// Returns the published roots without a price of their own that would give its data away for less than `price`, on a node whose
-    /// price is `default`. Blocks the thread.
-    pub fn find_unpriced(&self, price: PricePerByte, default: PricePerByte) -> Result<BTreeSet<Cid>> {
-        if price <= default {
+    /// Returns the published roots without a price that have its data, or data of each other, unless `price` is 0. Blocks the thread.
+    pub fn find_unpriced(&self, price: PricePerByte) -> Result<BTreeSet<Cid>> {
+        if price.is_free() {
             return Ok(BTreeSet::new());
         }
-        let mut unpriced = self.public.published_pins()?;
-        unpriced.retain(|other| self.public.root_price(other).own.is_none());
-        self.find_sharing(unpriced)
+        let public = self.public;
+        let mut unpriced = public.unpriced_roots()?;
+        unpriced.retain(|other| other.hash() != self.root.hash());
+        let mut found = BTreeSet::new();
+        for other in self.find_sharing(unpriced.clone())? {
+            // A version of a site can have sold blocks, and their price with them.
+            if public.price_of(&other, PricePerByte::FREE)?.is_free() {
+                found.insert(other);
+            } else {
+                unpriced.remove(&other);
+            }
+        }
+        let mut waiting = found.clone();
+        while let Some(next) = waiting.pop_first() {
+            let compared = ComparedRoot { root: &next, source: public, blocks: public, public };
+            let further = compared.find_sharing(&unpriced - &found)?;
+            found.extend(&further);
+            waiting.extend(further);
+        }
+        Ok(found)
     }
 
     /// Returns those of some roots of the owner that have any of its blocks, or one of its files in whatever chunks. Blocks the thread.
@@ -106,11 +123,9 @@ pub fn refuse_unpriced(
     let Some(first) = unpriced.first() else { return Ok(()) };
     let others: String = unpriced.iter().skip(1).map(|root| format!(" --also {root}")).collect();
     let roots = list_roots(unpriced);
-    let message = format!(
-        "the price would not apply to all files, because some are in {roots}, at the price of the node"
-    );
+    let message = format!("some of these files are also in {roots}, without a price of their own");
     Err(ApiError::new(ErrorCode::Refused, message).with_hint(format!(
-        "nothing was changed; to sell these files, {}; to leave them as they are, first run `pop price set {first} \"{default}\"{others}`",
+        "nothing was changed; to sell these files, {}; to leave them as they are, first run `pop price set {first} \"{default}\"{others}`; or remove such a root with `pop rm`",
         same_price(first, &others)
     )))
 }
@@ -146,9 +161,8 @@ impl<'a> NewPublication<'a> {
         let mut files = Files::new();
         for (size, same) in list_files(public, self.blocks, self.root)? {
             for file in same {
-                // Other files keep their price, or are free already.
-                if !public.is_published(&file) && public.price_of_block(&file, PricePerByte::FREE)?.is_free()
-                {
+                // Other files keep their price.
+                if public.price_of_block(&file, PricePerByte::FREE)?.is_free() {
                     files.entry(size).or_default().push(file);
                 }
             }
@@ -167,19 +181,8 @@ impl<'a> NewPublication<'a> {
         let store = if public.has(sold)? { public } else { self.private.unwrap_or(public) };
         for (size, own) in list_files(store, store, sold)? {
             let Some(others) = files.get(&size) else { continue };
-            let mut digests = HashSet::new();
-            for file in own {
-                if !(public.is_published(&file)
-                    && public.price_of_block(&file, PricePerByte::FREE)?.is_free())
-                {
-                    digests.extend(CheckedReads::run(store, |blocks| digest(blocks, &file))?);
-                }
-            }
-            for file in others {
-                let found = CheckedReads::run(self.blocks, |blocks| digest(blocks, file))?;
-                if found.is_some_and(|other| digests.contains(&other)) {
-                    return Ok(true);
-                }
+            if !digest_all(store, &own)?.is_disjoint(&digest_all(self.blocks, others)?) {
+                return Ok(true);
             }
         }
         Ok(false)
@@ -202,13 +205,19 @@ impl BlockSource for CheckedReads<'_> {
     fn block(&self, cid: &Cid) -> Result<Option<Buf>, SourceError> {
         self.blocks.block(cid).or_else(|error| {
             if let Ok(error) = error.0.downcast::<pop_store::Error>()
-                && matches!(*error, pop_store::Error::Io { .. })
+                && may_pass(&error)
             {
                 self.error.borrow_mut().get_or_insert(*error);
             }
             Ok(None)
         })
     }
+}
+
+/// Returns whether a block that cannot be read now may be sent later. A file in place that has other bytes will not get them back.
+fn may_pass(error: &pop_store::Error) -> bool {
+    matches!(error, pop_store::Error::Io { .. })
+        || matches!(error, pop_store::Error::FileChanged { path, .. } if File::open(path).is_err())
 }
 
 /// Returns the error for a change that would give away data of the root `sold`.
@@ -221,7 +230,11 @@ pub fn undercut_error(sold: &Cid) -> ApiError {
 
 /// Returns the files below a root, apart from trivial ones and those whose first block is missing. A raw block that `store` has
 /// is not read.
-fn list_files(store: &Store, blocks: &dyn BlockSource, root: &Cid) -> Result<Files, pop_store::Error> {
+pub(crate) fn list_files(
+    store: &Store,
+    blocks: &dyn BlockSource,
+    root: &Cid,
+) -> Result<Files, pop_store::Error> {
     let mut files = Files::new();
     let mut seen = HashSet::from([*root]);
     let mut waiting = vec![*root];
@@ -230,9 +243,7 @@ fn list_files(store: &Store, blocks: &dyn BlockSource, root: &Cid) -> Result<Fil
             files.entry(size).or_default().push(cid);
             continue;
         }
-        let Ok(Some(data)) = CheckedReads::run(blocks, |blocks| blocks.block(&cid))? else {
-            continue;
-        };
+        let Ok(Some(data)) = CheckedReads::run(blocks, |blocks| blocks.block(&cid))? else { continue };
         let is_unixfs = [Codec::Raw, Codec::DagPb].iter().any(|codec| codec.code() == cid.codec());
         match FileNode::decode(&cid, &data, None).ok().filter(|_| is_unixfs) {
             Some(file) => files.entry(file.size()).or_default().push(cid),

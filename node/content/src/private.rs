@@ -276,6 +276,7 @@ impl PrivateContent {
     /// The root is not private or not complete, or the public store is full.
     pub fn make_public(&self, root: &Cid, public: &Store) -> Result<()> {
         let private = self.store().ok_or(pop_store::Error::NoRef { root: *root })?;
+        let _hold = public.hold_prices(false);
         let pinned = NewPublication::pinned(root, public, Some(private));
         NewPublication { source: private, blocks: private, ..pinned }.check_keeps_prices()?;
         copy_root(root, private, public)?;

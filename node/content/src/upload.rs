@@ -266,6 +266,7 @@ impl Read for FileReader<'_> {
 
 /// Commits the upload as a pinned ref.
 fn commit_upload(store: &Store, staging: &Staging, stored: &StoredUpload) -> Result<(), UploadFailure> {
+    let _hold = store.hold_prices(false);
     let publication = NewPublication { blocks: staging, ..NewPublication::pinned(&stored.root, store, None) };
     if publication.find_undercut()?.is_some() {
         return Err(UploadFailure::SharesPricedData);

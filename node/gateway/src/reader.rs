@@ -239,6 +239,15 @@ impl ContentReader {
         self.0.policy == RetrievalPolicy::Site
     }
 
+    /// Fails for a denied block of a site, whose visitors would take any other status for an outage. Elsewhere, that would reveal
+    /// the list to strangers.
+    pub(crate) fn check_not_denied(&self, block: &Cid) -> Result<(), HttpError> {
+        if self.is_for_site() && self.0.gateway.content.is_denied(block) {
+            return Err(HttpError::new(StatusCode::GONE, "this file was removed"));
+        }
+        Ok(())
+    }
+
     /// Returns the gateway's shared state.
     pub(crate) fn state(&self) -> &Arc<GatewayState> {
         &self.0.gateway
@@ -361,10 +370,7 @@ impl ContentReader {
                 Err(ReadError::Failed(error)) => return Err(error),
                 Err(ReadError::Missing(cid)) => cid,
             };
-            // A visitor would take any other status for an outage. Elsewhere, it would reveal the list to strangers.
-            if self.is_for_site() && self.0.gateway.content.is_denied(&cid) {
-                return Err(HttpError::new(StatusCode::GONE, "this file was removed"));
-            }
+            self.check_not_denied(&cid)?;
             missing = Some(cid);
             let is_running = progress.is_some() && result.is_none();
             let has_failed_wider = is_wider && matches!(result, Some(Err(_)));

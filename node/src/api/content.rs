@@ -6,6 +6,7 @@ use pop_content::archive::CarVersion;
 use pop_content::commit::{CommitOptions, OtherAudience};
 use pop_content::open_tx::{self, TxSelector};
 use pop_content::output::OutputRecord;
+use pop_content::price_check::NewPublication;
 use pop_content::{
     add as adding, archive, commit as committing, find as finding, import as importing, listing,
     put as putting, remove as removing, site,
@@ -156,8 +157,9 @@ pub(super) async fn store(node: &NodeState) -> Result<StoreStatistics> {
 /// Pins or unpins a root. A pin publishes it until it ends, unless it is private or the bundle of a site.
 pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: bool) -> Result<PinState> {
     let root = params.root;
+    let checked_prices = node.store.prices_version();
     if pinned {
-        run_on_store(node, move |store| Ok(store.keep_price(&root.0)?)).await?;
+        run_on_store(node, move |store| Ok(store.set_pinned_part(&root.0, true)?)).await?;
         publication::prepare(node, root.0).await?;
         publication::check_prices(node, root.0).await?;
         inner_content::make_root(node, root.0).await?;
@@ -166,8 +168,13 @@ pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: boo
     }
     publication::on_owner_pin(node, root.0, pinned).await?;
     node.sites.on_owner_pin(root.0, pinned).await?;
+    let (public, private) = (node.store.clone(), node.private.clone());
     let pin = move |store: &Store| {
+        let _hold = public.hold_prices(false);
         if pinned {
+            if public.prices_version() != checked_prices {
+                NewPublication::pinned(&root.0, &public, private.store()).check_keeps_prices()?;
+            }
             site::publish_pin(store, &root.0)?;
         } else {
             store.end_pin_publication(&root.0)?;
@@ -193,7 +200,9 @@ pub(super) async fn rm(node: &NodeState, params: RootParams) -> Result<FreedSpac
         Err(error) => return Err(inner_content::explain_removal(node, root, error).await),
     };
     node.trade.cancel_copies(root).await;
-    run_on_store(node, move |public| Ok(public.set_price(&root, None)?)).await?;
+    let forget =
+        move |public: &Store| Ok(public.set_price(&root, None).and(public.set_pinned_part(&root, false))?);
+    run_on_store(node, forget).await?;
     Ok(FreedSpace { freed, verified: None })
 }
 

@@ -15,7 +15,7 @@ pub(super) async fn deny(node: &NodeState, params: DenyParams, reporter: Reporte
     let zones = node.zones.clone();
     let mut result = run_on_store(node, move |public| {
         let cid = denying::resolve_target(public, &private, &params.cid)?;
-        let mut plan = denying::plan(public, &private, cid)?;
+        let mut plan = denying::plan(public, &private, cid, &|read| reporter.report("read", read, None))?;
         for variant in sites.find_variants(&|file| plan.contains(file)) {
             plan.add(variant)?;
         }
@@ -36,6 +36,12 @@ pub(super) async fn deny(node: &NodeState, params: DenyParams, reporter: Reporte
     tracing::info!(cid = %result.cid, roots = result.partial.len() + result.removed.len(), "denied content");
     let warnings = describe_remains(node, &result);
     result.warnings.extend(warnings);
+    for root in &result.partial {
+        if node.trade.replicas(Some(root.0)).await.iter().any(|found| !found.replicas.is_empty()) {
+            let step = "`pop rm` of that root, or a new version of its name, ends their copies";
+            result.warnings.push(format!("the holders and followers of {root} still serve it; {step}"));
+        }
+    }
     Ok(result)
 }
 

@@ -40,11 +40,10 @@ impl PriceBook {
 
     /// Like [`Self::entry`], with the roots that have its data for less.
     fn full_entry(&self, root: Cid) -> Result<PricedRoot> {
-        let default = self.prices.node_price();
         let mut cheaper = BTreeSet::new();
         if let Some(price) = self.store.root_price(&root).own.filter(|price| !price.is_free()) {
             cheaper = self.store.roots_with_blocks_of(&root, &self.store)?;
-            cheaper.retain(|other| self.store.root_price(other).or(default) < price);
+            cheaper.retain(|other| self.store.root_price(other).own.is_some_and(|own| own < price));
         }
         let cheaper = Some(cheaper.into_iter().take(MAX_CHEAPER).map(Into::into).collect());
         Ok(PricedRoot { cheaper, ..self.entry(root)? })
@@ -62,24 +61,25 @@ impl PriceBook {
 
     /// Gives all roots a price, or none of them.
     fn set(&self, roots: &[Cid], price: PricePerByte) -> Result<()> {
-        let default = self.prices.node_price();
+        let _hold = self.store.hold_prices(true);
         let mut unpriced = BTreeSet::new();
         for root in roots {
             self.check_can_have(*root, price)?;
-            unpriced.extend(self.compare(root)?.find_unpriced(price, default)?);
+            unpriced.extend(self.compare(root)?.find_unpriced(price)?);
         }
         unpriced.retain(|other| roots.iter().all(|root| root.hash() != other.hash()));
-        refuse_unpriced(&unpriced, default, |first, others| {
+        refuse_unpriced(&unpriced, self.prices.node_price(), |first, others| {
             format!("repeat the command with `--also {first}{others}`")
         })?;
         roots.iter().try_for_each(|root| Ok(self.prices.set(root, Some(price))?))
     }
 
-    /// Fails if a published root would give away data of another one at the node's price.
+    /// Fails if a published root without a price would share data with one that is sold.
     fn check_unset(&self, root: Cid) -> Result<()> {
         let default = self.prices.node_price();
-        let is_sold = |root: &Cid| self.store.root_price(root).own.is_some_and(|own| own > default);
-        if !is_sold(&root) || self.store.published_pins()?.iter().all(|pin| pin.hash() != root.hash()) {
+        let is_sold = |root: &Cid| self.store.root_price(root).is_sold_by_owner();
+        let row = self.store.root_price(&root);
+        if row.own.is_none() || row.floor.is_some() || row.is_part() || !self.store.is_published(&root) {
             return Ok(());
         }
         let sold = self.store.root_prices().into_iter().map(|(other, _)| other).filter(is_sold).collect();
@@ -100,8 +100,9 @@ impl PriceBook {
             return Err(ApiError::new(ErrorCode::Usage, format!("{root} is only a part of a root"))
                 .with_hint("set the price of a root that `pop list` shows, or add this part with --price"));
         }
-        if let Some(floor) = self.store.root_price(&root).floor.filter(|floor| price < *floor) {
-            let message = format!("{root} is a copy, and its publisher allows no price below {floor}");
+        if let Some(floor) = self.store.floor_of(&root)?.filter(|floor| price < *floor) {
+            let message =
+                format!("{root} belongs to a copy, and its publisher allows no price below {floor}");
             return Err(
                 ApiError::new(ErrorCode::Refused, message).with_hint("set that price or a higher one")
             );
@@ -155,6 +156,7 @@ pub(super) async fn set(node: &NodeState, params: PriceSetParams) -> Result<Pric
 pub(super) async fn unset(node: &NodeState, params: RootParams) -> Result<PricedRoot> {
     let root = params.root.0;
     let unset = move |book: &PriceBook| {
+        let _hold = book.store.hold_prices(true);
         book.known_entry(root)?;
         book.check_unset(root)?;
         book.prices.set(&root, None)?;

@@ -8,6 +8,7 @@ use pop_dag::MemoryBlocks;
 use pop_dag::unixfs::{ChunkingOptions, FileInput, add_content};
 use pop_testkit::{HttpServer, Node, Reply, http, random_bytes, wait_for};
 
+use crate::MIB;
 use crate::daemon::TIMEOUT;
 
 fn gzip(plain: &[u8]) -> Vec<u8> {
@@ -76,6 +77,7 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
         assert_eq!(bodies.each_ref().map(|body| is_published(body)), [false, true], "{size}");
         assert_eq!(get("/other").head.header("cache-status"), Some("pop; hit"));
         assert!(get("/later").body == bodies[0]);
+        assert!((0..20).all(|_| !is_published(&bodies[0])), "{size}");
         is_removed.store(true, Ordering::Relaxed);
         assert_eq!(["/denied", "/later"].map(|path| get(path).head.status), [404; 2], "{size}");
     }
@@ -109,7 +111,7 @@ fn a_denied_file_is_no_hit_from_its_first_moment_until_the_denial_ends() {
         };
         node.call(&["deny", &cid]).unwrap();
         for (host, path) in urls() {
-            assert_eq!([(); 3].map(|()| is_hit(host, path)), [false; 3], "{host}{path}");
+            assert_eq!([(); 20].map(|()| is_hit(host, path)), [false; 20], "{host}{path}");
         }
         node.call(&["deny", "rm", &cid]).unwrap();
         for (host, path) in urls() {
@@ -141,4 +143,75 @@ fn a_purged_body_is_no_longer_published() {
     wait_for_status(200);
     node.call(&["zone", "purge", "a.test", "/a"]).unwrap();
     wait_for_status(404);
+}
+
+#[test]
+fn a_file_that_a_zone_has_in_other_chunks_is_dropped() {
+    let file = |seed: u64| random_bytes(2 * MIB + 1000, seed);
+    let origin = HttpServer::start(move |request| {
+        let body = file(request.path()[1..].parse().unwrap());
+        let headers = "Cache-Control: max-age=3600\r\nETag: \"1\"\r\n".to_owned();
+        Reply { headers, ..Reply::ok(body) }
+    });
+    let origin = origin.unwrap();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["zone", "add", "a.test", "--origin", &origin.url()]).unwrap();
+    let encodings: [&[&str]; 3] =
+        [&["--preserve"], &["--profile", "unixfs-v0-2015"], &["--chunker", "size-4096"]];
+    for (seed, flags) in (0..).zip(encodings) {
+        let is_hit = || {
+            let sent = http::send_to_host(node.gateway().unwrap(), "a.test", &format!("/{seed}"), "");
+            sent.unwrap().read_response().unwrap().head.header("cache-status") == Some("pop; hit")
+        };
+        wait_for("a hit", TIMEOUT, || Ok(is_hit().then_some(()))).unwrap();
+        std::fs::write(node.file("file"), file(seed)).unwrap();
+        let added = node.call(&[&["add", "file", "--cache-rf", "0"], flags].concat()).unwrap();
+        node.call(&["deny", added["entries"][0]["cid"].as_str().unwrap()]).unwrap();
+        assert_eq!([is_hit(), is_hit()], [false; 2], "{flags:?}");
+    }
+}
+
+#[test]
+fn a_site_serves_no_deployed_compression_of_a_denied_file() {
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    let [genuine, stale, other] = ["genuine", "stale", "other"].map(|word| word.repeat(1000).into_bytes());
+    std::fs::create_dir(node.file("site")).unwrap();
+    for (name, bytes) in [
+        ("index.html", b"page".to_vec()),
+        ("a.txt.gz", gzip(&genuine)),
+        ("a.txt", genuine),
+        ("b.txt.gz", gzip(&other)),
+        ("b.txt", stale),
+    ] {
+        std::fs::write(node.file("site").join(name), bytes).unwrap();
+    }
+    let root = node.call(&["site", "deploy", "a.test", "site"]).unwrap()["root"].as_str().unwrap().to_owned();
+    let status = |path: &str| {
+        let sent = http::send_to_host(node.gateway().unwrap(), "a.test", path, "Accept-Encoding: gzip\r\n");
+        sent.unwrap().read_response().unwrap().head.status
+    };
+    assert_eq!(status("/a.txt"), 200);
+    for name in ["a.txt", "b.txt"] {
+        node.call(&["deny", &format!("{root}/{name}")]).unwrap();
+    }
+    assert_eq!(["/a.txt", "/a.txt.gz", "/b.txt", "/b.txt.gz"].map(status), [410, 410, 410, 200]);
+}
+
+#[test]
+fn a_compressed_body_is_published_once_it_has_passed_the_list() {
+    let body = gzip(&random_bytes(150_000, 1));
+    let url = format!("/ipfs/{}?format=raw", cid_of(&body));
+    let headers = "Cache-Control: max-age=3600\r\nContent-Encoding: gzip\r\n";
+    let origin =
+        HttpServer::start(move |_| Reply { headers: headers.to_owned(), ..Reply::ok(body.clone()) }).unwrap();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["deny", &cid_of(b"another file")]).unwrap();
+    node.call(&["zone", "add", "a.test", "--origin", &origin.url(), "--share"]).unwrap();
+    let gateway = node.gateway().unwrap();
+    http::send_to_host(gateway, "a.test", "/a", "Accept-Encoding: gzip\r\n")
+        .unwrap()
+        .read_response()
+        .unwrap();
+    wait_for("the publication", TIMEOUT, || Ok((http::get(gateway, &url)?.head.status == 200).then_some(())))
+        .unwrap();
 }

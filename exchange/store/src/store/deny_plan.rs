@@ -112,6 +112,14 @@ impl DenialPlan {
         }
     }
 
+    /// Adds a block that the content has in other chunks. It need not be stored.
+    pub fn add_other_chunk(&mut self, block: &Block) {
+        let is_filler = chunk_of(block.cid(), block.data()).is_some_and(|chunk| is_common(&chunk));
+        if !is_filler && self.blocks.insert(block_key(block.cid())) {
+            self.twins.insert(block_key(block.cid()));
+        }
+    }
+
     /// Returns whether a stored block is a file that consists of a chunk of the content, with a mode or time of its own.
     fn is_twin(&self, store: &StoreInner, key: &[u8], len: u32) -> bool {
         let len = usize::try_from(len).unwrap_or(usize::MAX);
@@ -140,7 +148,7 @@ impl DenialPlan {
     }
 
     /// Traverses all refs, notes those that contain the content, and returns the blocks that refs reach in another way. A cached
-    /// ref whose root is one of the blocks is only a part of the content.
+    /// ref whose root is one of the blocks, or a file that has no other data, is only a part of the content.
     ///
     /// # Errors
     /// An I/O error occurs.
@@ -162,6 +170,16 @@ impl DenialPlan {
                     .collect();
                 self.blocks.extend(twins.iter().cloned());
                 self.twins.extend(twins);
+                let root = block_key(&meta.root);
+                let is_part = !meta.pinned
+                    && reached.keys().any(|key| self.blocks.contains(key))
+                    && store.inner.is_file(&meta.root)
+                    && reached.keys().all(|key| self.blocks.contains(key) || !store.inner.has_data(key));
+                if is_part {
+                    self.blocks.insert(root.clone());
+                    self.twins.insert(root);
+                    continue;
+                }
                 let mut needed = reached.into_keys().filter(|key| self.blocks.contains(key)).peekable();
                 shared.roots.extend(needed.peek().map(|_| meta.root));
                 shared.blocks.extend(needed);
@@ -188,6 +206,11 @@ impl StoreInner {
         data.is_some_and(|data| {
             data.len() <= EMPTY_DIRECTORY || chunk_of(cid, &data).is_some_and(|chunk| is_uniform(&chunk))
         })
+    }
+
+    fn is_file(&self, cid: &Cid) -> bool {
+        let data = self.read_cid(cid, |_, _| true).ok().flatten();
+        data.is_some_and(|data| FileNode::decode(cid, &data, None).is_ok())
     }
 
     /// Returns false if a stored block only links to others, is an empty directory, or has a chunk that any file can have.

@@ -2,28 +2,32 @@
 //!
 //! A request can name any block, and a stranger can make a root that links to any block. So the price belongs to the blocks:
 //!
-//! 1. A block in roots of the owner has the lowest of their prices. These are the roots that the owner has given a price, and those
-//!    that are pinned, published and no copy for somebody else.
-//! 2. Any other block has the node's price, or the highest floor of the copies that contain it.
+//! 1. A block in roots to which the owner has given a price has the lowest of these prices.
+//! 2. Otherwise, it has the node's price if it is in an *unpriced* root: one that is pinned, published, and neither a copy for
+//!    somebody else nor a part of priced content. Such a root also keeps that price for its blocks without data.
+//! 3. Any other block has the node's price, or the highest floor or kept price of the roots that contain it. Of the copies of one
+//!    publisher only the lowest floor counts, as at that publisher.
 //!
-//! A root of the owner is sold at its price, and any other CID at the highest price of the blocks below it. The row of a root does
-//! not depend on its ref, so it is written before the root is visible, and outlasts an eviction or a repair.
+//! So only an explicit price makes sold data cheaper, whatever is published, and in whatever order. A root with a price is sold at
+//! that, and any other CID at the highest price of the blocks below it. The row of a root does not depend on its ref, so it is
+//! written before the root is visible, and outlasts an eviction or a repair.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use pop_dag::{Audience, Cid};
 use pop_units::PricePerByte;
 use serde::{Deserialize, Serialize};
 
 use super::{Store, StoreInner};
 use crate::error::{Error, KeyValueError};
-use crate::reachable::{BlockKey, ReachableBlocks, block_key};
+use crate::reachable::{ReachableBlocks, block_key};
 use crate::refs::marks::{self, Extent};
 use crate::refs::{self, RefMeta, annotations};
 use crate::state::{Batch, KeyValueStore};
+use crate::withheld::{Fingerprint, fingerprint};
 
 /// The table of [`RootPrice`]s. Its keys are binary CIDs of version 1.
 const TABLE: &str = "prices/root";
@@ -37,14 +41,29 @@ pub struct RootPrice {
     pub own: Option<PricePerByte>,
     /// The lowest price that the publisher of a copy allows.
     pub floor: Option<PricePerByte>,
+    /// The publisher whose lease has set the floor, while it lasts.
+    #[serde(default)]
+    publisher: Option<Fingerprint>,
     /// Whether the floor is deleted once the root is gone.
     is_floor_ended: bool,
+    /// The price that a part of priced content had when the owner pinned it. It stays when that content goes.
+    #[serde(default)]
+    kept: Option<PricePerByte>,
+}
+
+/// A guard that keeps the check of a publication or of a price true until the change is made.
+#[must_use]
+pub struct PriceHold<'a> {
+    _publication: Option<RwLockReadGuard<'a, ()>>,
+    _change: Option<RwLockWriteGuard<'a, ()>>,
 }
 
 impl RootPrice {
     /// Returns the price of the root on a node whose price is `default`.
     pub fn or(self, default: PricePerByte) -> PricePerByte {
-        self.own.unwrap_or(default).max(self.floor.unwrap_or_default())
+        self.own
+            .unwrap_or_else(|| default.max(self.kept.unwrap_or_default()))
+            .max(self.floor.unwrap_or_default())
     }
 
     /// Returns whether the root costs something even on a node without a price.
@@ -57,6 +76,21 @@ impl RootPrice {
         self.own.is_some_and(|own| !own.is_free())
     }
 
+    /// Returns whether the root is a pinned part of priced content.
+    pub const fn is_part(self) -> bool {
+        self.kept.is_some()
+    }
+
+    /// Returns whether the root has no price, and is neither a copy nor a part.
+    const fn is_unpriced(self) -> bool {
+        self.own.is_none() && self.floor.is_none() && self.kept.is_none()
+    }
+
+    /// Returns whether the root matters for the price of its blocks, also if it is not pinned.
+    fn is_indexed(self) -> bool {
+        self.has_effect() || self.publisher.is_some()
+    }
+
     /// Returns whether the price can differ from the node's.
     fn has_effect(self) -> bool {
         self.own.is_some() || self.is_for_sale()
@@ -64,9 +98,10 @@ impl RootPrice {
 }
 
 /// The rows of [`TABLE`], and an index of blocks that is filled when a price is asked for. Locks are acquired in the order of the
-/// fields, and the first two before those of the store.
+/// fields, and the first three before those of the store.
 #[derive(Default)]
 pub(crate) struct Prices {
+    hold: RwLock<()>,
     /// Held while a row is read, changed and written.
     writing: Mutex<()>,
     index: Mutex<BlockIndex>,
@@ -79,7 +114,7 @@ pub(crate) struct Prices {
     version: AtomicU64,
 }
 
-/// The blocks of the roots that are pinned or have a price, in about 30 bytes each.
+/// The blocks of the roots that are pinned, leased or have a price, in about 30 bytes each.
 #[derive(Default)]
 struct BlockIndex {
     /// Makes fingerprints. Its key is random, so a client cannot construct a block that passes for another one.
@@ -116,7 +151,7 @@ impl Prices {
         let Some(root) = new.or(old).map(|meta| to_v1(&meta.root)) else { return };
         let relevant = |meta: &RefMeta| (meta.pinned, meta.complete, meta.size);
         let is_pinned = old.into_iter().chain(new).any(|meta| meta.pinned);
-        if old.map(relevant) != new.map(relevant) && (is_pinned || self.row(&root).has_effect()) {
+        if old.map(relevant) != new.map(relevant) && (is_pinned || self.row(&root).is_indexed()) {
             self.note_change(root);
         }
     }
@@ -157,12 +192,25 @@ impl Store {
         self.inner.prices.has_effect.load(Ordering::Acquire)
     }
 
-    /// Durably sets or removes the owner's price for a root, which need not be committed yet.
+    /// Keeps other threads from changing a price, and with `changes_price` also from publishing. Blocks the thread.
+    pub fn hold_prices(&self, changes_price: bool) -> PriceHold<'_> {
+        let hold = &self.inner.prices.hold;
+        PriceHold {
+            _publication: (!changes_price).then(|| hold.read()),
+            _change: changes_price.then(|| hold.write()),
+        }
+    }
+
+    /// Durably sets or removes the owner's price for a root, which need not be committed yet. A part no longer keeps its old price.
     ///
     /// # Errors
     /// An I/O error occurs.
     pub fn set_price(&self, root: &Cid, own: Option<PricePerByte>) -> Result<(), Error> {
-        self.inner.change_price(to_v1(root), |row| RootPrice { own, ..row })
+        self.inner.change_price(to_v1(root), |row| RootPrice {
+            own,
+            kept: row.kept.and(Some(PricePerByte::FREE)),
+            ..row
+        })
     }
 
     /// Like [`Self::set_price`], for a root that the owner adds with its bytes. It then has no floor, because it is no copy.
@@ -173,20 +221,36 @@ impl Store {
         self.inner.change_price(to_v1(root), |_| RootPrice { own, ..RootPrice::default() })
     }
 
-    /// Durably gives a part of priced content the price that it has now. Call it before the owner pins that part, which would
-    /// otherwise become a root at the node's price.
+    /// Durably records whether a CID is a pinned part of priced content. Call it before the pin, which would otherwise make it an
+    /// unpriced root. A part follows the prices of the roots that contain it, and keeps the one that it has now when they go.
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn keep_price(&self, part: &Cid) -> Result<(), Error> {
-        if self.root_price(part) != RootPrice::default() {
+    pub fn set_pinned_part(&self, cid: &Cid, is_pinned: bool) -> Result<(), Error> {
+        if is_pinned && self.root_price(cid) != RootPrice::default() {
             return Ok(());
         }
-        let price = self.price_of_block(part, PricePerByte::FREE)?;
-        if price.is_free() { Ok(()) } else { self.set_price(part, Some(price)) }
+        let price =
+            if is_pinned { self.price_of_block(cid, PricePerByte::FREE)? } else { PricePerByte::FREE };
+        let kept = Some(price).filter(|price| !price.is_free());
+        self.inner.change_price(to_v1(cid), |row| RootPrice { kept, ..row })
     }
 
-    /// Returns a root with a price of the owner whose blocks would get the node's price if `root` became a root of the owner. The
+    /// Returns the highest floor of a root, or of the copies that contain it as a pinned part. Blocks the thread.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn floor_of(&self, root: &Cid) -> Result<Option<PricePerByte>, Error> {
+        let row = self.root_price(root);
+        if !row.is_part() || !self.has_root_prices() {
+            return Ok(row.floor);
+        }
+        let mut index = self.inner.prices.index.lock();
+        self.inner.update_price_index(&mut index)?;
+        Ok(index.roots_of(&block_key(root)).filter_map(|other| self.inner.prices.row(other).floor).max())
+    }
+
+    /// Returns a root with a price of the owner that sells data of `root`, unless that has a price too. The
     /// same chunk in another encoding counts too. The blocks of `root` must be stored or staged in `source`. Blocks the thread only
     /// if [`Self::has_root_prices`].
     ///
@@ -201,13 +265,15 @@ impl Store {
             return Ok(None);
         }
         let reachable = ReachableBlocks::find(&[*root], &*source.inner)?;
-        let mut known = HashMap::new();
         for key in reachable.blocks.keys() {
             // The block is read without the lock, which every request for content needs.
             let twins = source.inner.twin_keys(key);
             let mut index = inner.prices.index.lock();
             inner.update_price_index(&mut index)?;
-            let sold = inner.undercut_by_block(&index, key, &twins, &mut known)?;
+            let forms = std::iter::once(key).chain(twins.iter().map(|twin| &**twin));
+            let mut roots = forms.flat_map(|form| index.roots_of(form));
+            let sold = roots.find(|root| inner.prices.row(root).is_sold_by_owner()).copied();
+            drop(roots);
             drop(index);
             if sold.is_some() && source.inner.has_data(key) {
                 return Ok(sold);
@@ -231,7 +297,8 @@ impl Store {
             let others: Vec<Cid> = others.copied().collect();
             drop(index);
             for other in others {
-                if inner.owners_price(&other, PricePerByte::FREE)?.is_some() && source.inner.has_data(key) {
+                let is_owners = inner.prices.row(&other).own.is_some() || inner.is_unpriced(&other)?;
+                if is_owners && source.inner.has_data(key) {
                     found.insert(other);
                 }
             }
@@ -239,33 +306,47 @@ impl Store {
         Ok(found)
     }
 
-    /// Returns the roots that are pinned, published and no copy, in CID version 1. Without a price of their own, they have the
-    /// node's. Blocks the thread.
+    /// Returns the published roots without a price that are neither copies nor parts of priced content, whether or not they are
+    /// pinned, in CID version 1. Reads all refs, and blocks the thread.
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn published_pins(&self) -> Result<BTreeSet<Cid>, Error> {
-        let inner = &*self.inner;
-        let mut pins = BTreeSet::new();
-        for root in inner.pinned_roots() {
-            if inner.prices.row(&root).floor.is_none() && inner.is_published_pin(&root)? {
-                pins.insert(root);
+    pub fn unpriced_roots(&self) -> Result<BTreeSet<Cid>, Error> {
+        let mut roots = BTreeSet::new();
+        for meta in refs::metas(&self.inner.state) {
+            let root = to_v1(&meta?.root);
+            if self.root_price(&root).is_unpriced()
+                && self.inner.is_published_root(&root)?
+                && self.price_of_block(&root, PricePerByte::FREE)?.is_free()
+            {
+                roots.insert(root);
             }
         }
-        Ok(pins)
+        Ok(roots)
     }
 
     /// Durably records that a root is a copy for somebody else, with its lowest price. Call it before the commit, also for a free
-    /// copy. A root that the owner has published and pinned keeps its price.
+    /// copy. A root that the owner has published and pinned keeps its price. `publisher` is an ID, if the floor is that of one alone.
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn set_price_floor(&self, root: &Cid, floor: PricePerByte) -> Result<(), Error> {
+    pub fn set_price_floor(
+        &self,
+        root: &Cid,
+        floor: PricePerByte,
+        publisher: Option<&[u8]>,
+    ) -> Result<(), Error> {
         let root = to_v1(root);
-        if self.inner.prices.row(&root).floor.is_none() && self.inner.is_published_pin(&root)? {
+        let row = self.inner.prices.row(&root);
+        if row.floor.is_none() && !row.is_part() && self.inner.is_published_pin(&root)? {
             return Ok(());
         }
-        self.inner.change_price(root, |row| RootPrice { floor: Some(floor), is_floor_ended: false, ..row })
+        self.inner.change_price(root, |row| RootPrice {
+            floor: Some(floor),
+            publisher: publisher.map(fingerprint),
+            is_floor_ended: false,
+            ..row
+        })
     }
 
     /// Ends the floor of a root. It holds for as long as the root stays stored or can come back, and a later call deletes it.
@@ -274,7 +355,11 @@ impl Store {
     /// An I/O error occurs.
     pub fn end_price_floor(&self, root: &Cid) -> Result<(), Error> {
         let inner = &self.inner;
-        inner.change_price(to_v1(root), |row| RootPrice { is_floor_ended: row.floor.is_some(), ..row })?;
+        inner.change_price(to_v1(root), |row| RootPrice {
+            is_floor_ended: row.floor.is_some(),
+            publisher: None,
+            ..row
+        })?;
         let ended: Vec<Cid> = inner
             .prices
             .rows
@@ -289,7 +374,8 @@ impl Store {
             // A root that was made private is withheld, and can come back without a lease.
             let may_return = self.root_price(&root).is_for_sale() && self.is_withheld(&root);
             if !self.has(&root)? && !may_return && is_awaited()?.is_empty() {
-                let without_floor = |row: RootPrice| RootPrice { own: row.own, ..RootPrice::default() };
+                let without_floor =
+                    |row: RootPrice| RootPrice { own: row.own, kept: row.kept, ..RootPrice::default() };
                 inner.change_price(root, |row| if row.is_floor_ended { without_floor(row) } else { row })?;
             }
         }
@@ -307,10 +393,11 @@ impl Store {
         }
         let inner = &self.inner;
         let cid = to_v1(cid);
-        if let Some(price) = inner.owners_price(&cid, default)? {
-            return Ok(price);
+        let row = inner.prices.row(&cid);
+        let least = row.or(default);
+        if row.own.is_some() {
+            return Ok(least);
         }
-        let least = inner.prices.row(&cid).or(default);
         {
             let mut index = inner.prices.index.lock();
             inner.update_price_index(&mut index)?;
@@ -391,63 +478,55 @@ impl StoreInner {
         pinned.into_iter().filter_map(|id| Some(to_v1(&Cid::try_from(id.as_bytes()).ok()?)))
     }
 
+    fn is_published_root(&self, root: &Cid) -> Result<bool, Error> {
+        Ok(marks::load(&self.state, root, Audience::Everyone)? == Some(Extent::Whole))
+    }
+
     /// Returns whether a root is pinned, and published as a whole.
     fn is_published_pin(&self, root: &Cid) -> Result<bool, Error> {
         Ok(refs::load_meta(&self.state, root)?.is_some_and(|meta| meta.pinned)
-            && marks::load(&self.state, root, Audience::Everyone)? == Some(Extent::Whole))
+            && self.is_published_root(root)?)
     }
 
-    /// Returns the price of a root of the owner, or `None` for any other CID.
-    fn owners_price(&self, root: &Cid, default: PricePerByte) -> Result<Option<PricePerByte>, Error> {
-        let row = self.prices.row(root);
-        let is_owners = row.own.is_some() || (row.floor.is_none() && self.is_published_pin(root)?);
-        Ok(is_owners.then(|| row.or(default)))
+    fn is_unpriced(&self, root: &Cid) -> Result<bool, Error> {
+        Ok(self.prices.row(root).is_unpriced() && self.is_published_pin(root)?)
     }
 
-    /// Returns the price of a block. `known` keeps the results of [`Self::owners_price`] for the next blocks.
+    /// Returns the price of a block. `known` keeps the results of [`Self::is_unpriced`] for the next blocks.
     fn block_price(
         &self,
         index: &BlockIndex,
         key: &[u8],
         default: PricePerByte,
-        known: &mut HashMap<Cid, Option<PricePerByte>>,
+        known: &mut HashMap<Cid, bool>,
     ) -> Result<PricePerByte, Error> {
-        let mut of_owner = None::<PricePerByte>;
-        let mut of_copies = default;
+        let mut explicit = None::<PricePerByte>;
+        let mut is_in_unpriced = false;
+        let mut of_others = default;
+        let mut of_publishers = HashMap::<Fingerprint, PricePerByte>::new();
         for root in index.roots_of(key) {
-            let price = match known.get(root) {
-                Some(price) => *price,
-                None => self.owners_price(root, default)?,
-            };
-            known.insert(*root, price);
-            match price {
-                Some(price) => of_owner = Some(of_owner.map_or(price, |lowest| lowest.min(price))),
-                None => of_copies = of_copies.max(self.prices.row(root).or(default)),
+            let row = self.prices.row(root);
+            if row.own.is_some() {
+                explicit = Some(explicit.map_or(row.or(default), |lowest| lowest.min(row.or(default))));
+                continue;
+            }
+            let is_unpriced = known.get(root).copied().map_or_else(|| self.is_unpriced(root), Ok)?;
+            known.insert(*root, is_unpriced);
+            is_in_unpriced |= is_unpriced;
+            match row.publisher {
+                Some(publisher) => {
+                    let lowest = of_publishers.entry(publisher).or_insert(row.or(default));
+                    *lowest = row.or(default).min(*lowest);
+                }
+                None => of_others = of_others.max(row.or(default)),
             }
         }
-        Ok(of_owner.unwrap_or(of_copies))
-    }
-
-    /// Returns a root that the owner sells, if it has a block or one of its `twins` that is not free yet.
-    fn undercut_by_block(
-        &self,
-        index: &BlockIndex,
-        key: &[u8],
-        twins: &[BlockKey],
-        known: &mut HashMap<Cid, Option<PricePerByte>>,
-    ) -> Result<Option<Cid>, Error> {
-        for root in index.roots_of(key) {
-            if self.owners_price(root, PricePerByte::FREE)? == Some(PricePerByte::FREE) {
-                return Ok(None);
-            }
-        }
-        for form in std::iter::once(key).chain(twins.iter().map(|twin| &**twin)) {
-            let sold = index.roots_of(form).copied().find(|root| self.prices.row(root).is_sold_by_owner());
-            if sold.is_some() && !self.block_price(index, form, PricePerByte::FREE, known)?.is_free() {
-                return Ok(sold);
-            }
-        }
-        Ok(None)
+        Ok(match explicit {
+            Some(price) if is_in_unpriced && price > default && !self.has_data(key) => default,
+            Some(price) => price,
+            None if is_in_unpriced => default,
+            None => of_publishers.into_values().fold(of_others, Ord::max),
+        })
     }
 
     /// Brings the index up to date. After an error, the next call starts again.
@@ -466,23 +545,22 @@ impl StoreInner {
         self.index_priced_roots(index, roots).inspect_err(|_| *self.prices.changed.lock() = None)
     }
 
-    /// Adds the blocks of those roots to the index that are pinned or have a price, and removes the others.
+    /// Replaces what the index has of some roots. It has only those that are pinned, leased or have a price.
     fn index_priced_roots(&self, index: &mut BlockIndex, roots: HashSet<Cid>) -> Result<(), Error> {
-        let mut has_removed = false;
+        let known = index.roots.len();
+        index.roots.retain(|_, root| !roots.contains(root));
+        if index.roots.len() < known {
+            index.blocks.retain(|(_, root)| index.roots.contains_key(root));
+        }
         for root in roots {
-            let id = index.hasher.hash_one(root);
-            if self.prices.row(&root).has_effect()
+            if self.prices.row(&root).is_indexed()
                 || refs::load_meta(&self.state, &root)?.is_some_and(|meta| meta.pinned)
             {
+                let id = index.hasher.hash_one(root);
                 let reachable = ReachableBlocks::find(&[root], self)?;
                 index.blocks.extend(reachable.blocks.keys().map(|key| (index.hasher.hash_one(key), id)));
                 index.roots.insert(id, root);
-            } else {
-                has_removed |= index.roots.remove(&id).is_some();
             }
-        }
-        if has_removed {
-            index.blocks.retain(|(_, root)| index.roots.contains_key(root));
         }
         Ok(())
     }

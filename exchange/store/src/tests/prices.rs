@@ -11,6 +11,8 @@ enum Kept {
     Own(Option<u128>),
     /// For somebody else, with a floor.
     Copy(u128),
+    /// For a known publisher, with a floor.
+    Lease(u8, u128),
     Cached,
 }
 
@@ -25,10 +27,18 @@ fn keep(store: &Store, blocks: &[&Block], kept: Kept) {
     put(&staging, blocks);
     match kept {
         Kept::Own(own) => store.set_price(&root, own.map(price)).unwrap(),
-        Kept::Copy(floor) => store.set_price_floor(&root, price(floor)).unwrap(),
+        Kept::Copy(floor) => store.set_price_floor(&root, price(floor), None).unwrap(),
+        Kept::Lease(publisher, floor) => {
+            store.set_price_floor(&root, price(floor), Some(&[publisher])).unwrap()
+        }
         Kept::Cached => {}
     }
-    staging.commit_published(vec![Ref { pinned: !matches!(kept, Kept::Cached), ..Ref::new(root) }]).unwrap();
+    staging
+        .commit_published(vec![Ref {
+            pinned: !matches!(kept, Kept::Cached | Kept::Lease(..)),
+            ..Ref::new(root)
+        }])
+        .unwrap();
 }
 
 fn prices<const N: usize>(store: &Store, default: u128, blocks: [&Block; N]) -> [u128; N] {
@@ -36,14 +46,16 @@ fn prices<const N: usize>(store: &Store, default: u128, blocks: [&Block; N]) -> 
 }
 
 #[test]
-fn only_a_root_of_the_owner_makes_a_block_cheaper() {
-    use Kept::{Cached, Copy, Own};
+fn only_an_explicit_price_makes_a_sold_block_cheaper() {
+    use Kept::{Cached, Copy, Lease, Own};
     let [shared, first_only, second_only] = [1, 2, 3].map(|seed| leaf(seed, 10));
     let first = node(&[&shared, &first_only]);
     let second = node(&[&shared, &second_only]);
     // The node's price and two roots: the prices of both roots, the shared block, and the two others.
     for (default, first_kept, second_kept, expected) in [
-        (0, Own(Some(5)), Own(None), [5, 0, 0, 5, 0]),
+        (0, Own(Some(5)), Own(None), [5, 5, 5, 5, 0]),
+        (0, Own(None), Own(Some(5)), [5, 5, 5, 0, 5]),
+        (0, Own(Some(5)), Own(Some(0)), [5, 0, 0, 5, 0]),
         (0, Own(Some(5)), Own(Some(3)), [5, 3, 3, 5, 3]),
         (7, Own(Some(0)), Own(None), [0, 7, 0, 0, 7]),
         (7, Own(Some(0)), Cached, [0, 7, 0, 0, 7]),
@@ -51,6 +63,8 @@ fn only_a_root_of_the_owner_makes_a_block_cheaper() {
         (0, Own(Some(5)), Copy(0), [5, 5, 5, 5, 0]),
         (0, Own(None), Copy(9), [0, 9, 0, 0, 9]),
         (0, Copy(5), Copy(0), [5, 5, 5, 5, 0]),
+        (0, Lease(1, 5), Lease(1, 0), [5, 0, 0, 5, 0]),
+        (0, Lease(1, 5), Lease(2, 0), [5, 5, 5, 5, 0]),
         (7, Copy(5), Copy(9), [9, 9, 9, 7, 9]),
         (7, Own(None), Copy(0), [7; 5]),
     ] {
@@ -76,20 +90,55 @@ fn changes_apply_at_once() {
     let course = node(&[&file]);
     let archive = node(&[&file, &other]);
     keep(&store, &[&course, &file], Kept::Own(Some(5)));
-    keep(&store, &[&archive, &file, &other], Kept::Own(None));
+    keep(&store, &[&archive, &file, &other], Kept::Own(Some(0)));
     assert_eq!(prices(&store, 0, [&file]), [0]);
-    store.set_price_floor(archive.cid(), price(9)).unwrap();
+    store.set_price_floor(archive.cid(), price(9), None).unwrap();
     assert_eq!(prices(&store, 0, [&archive]), [0], "nobody else sets the price of the owner's root");
     store.remove(archive.cid()).unwrap();
-    assert_eq!(prices(&store, 0, [&file]), [5]);
+    assert_eq!(prices(&store, 0, [&file]), [5], "the row of a root that is gone makes nothing free");
+    store.set_price(archive.cid(), None).unwrap();
     store.set_price(course.cid(), None).unwrap();
     assert!(!store.has_root_prices());
     store.set_price(course.cid(), Some(price(6))).unwrap();
     assert_eq!(prices(&store, 0, [&file]), [6]);
-    store.keep_price(file.cid()).unwrap();
-    keep(&store, &[&file], Kept::Cached);
-    store.set_pinned(file.cid(), true).unwrap();
-    assert_eq!(prices(&store, 0, [&file]), [6], "a pinned part keeps its price");
+}
+
+#[test]
+fn a_pinned_part_follows_its_root_and_keeps_its_price_without_it() {
+    for kept in [Kept::Own(Some(5)), Kept::Copy(5)] {
+        let repo = tempfile::tempdir().unwrap();
+        let store = open(repo.path());
+        let file = leaf(1, 10);
+        let course = node(&[&file]);
+        keep(&store, &[&course, &file], kept);
+        store.set_pinned_part(file.cid(), true).unwrap();
+        keep(&store, &[&file], Kept::Cached);
+        store.set_pinned(file.cid(), true).unwrap();
+        let is_copy = matches!(kept, Kept::Copy(_));
+        if is_copy {
+            store.set_price_floor(course.cid(), price(9), None).unwrap();
+        } else {
+            store.set_price(course.cid(), Some(price(9))).unwrap();
+        }
+        assert_eq!(prices(&store, 0, [&file]), [9], "{kept:?}");
+        assert_eq!(store.floor_of(file.cid()).unwrap(), is_copy.then_some(price(9)));
+        store.remove(course.cid()).unwrap();
+        store.set_price_without_floor(course.cid(), None).unwrap();
+        assert_eq!(prices(&store, 0, [&file]), [5], "{kept:?}");
+        store.set_price(file.cid(), None).unwrap();
+        assert_eq!(prices(&store, 0, [&file]), [0], "{kept:?}");
+    }
+}
+
+#[test]
+fn a_block_without_data_gives_an_unpriced_root_no_price() {
+    let repo = tempfile::tempdir().unwrap();
+    let store = open(repo.path());
+    let [zeros, sold, free] = [0, 1, 2].map(|seed| leaf(seed, 10));
+    let [course, archive] = [&sold, &free].map(|file| node(&[&zeros, file]));
+    keep(&store, &[&course, &zeros, &sold], Kept::Own(Some(5)));
+    keep(&store, &[&archive, &zeros, &free], Kept::Own(None));
+    assert_eq!(prices(&store, 0, [&course, &archive]), [5, 0]);
 }
 
 #[test]
@@ -129,9 +178,9 @@ fn a_sold_chunk_in_another_encoding_undercuts_its_root() {
     let [file, sample, zeros, other] = [1, 2, 0, 3].map(|seed| leaf(seed, 10));
     let course = node(&[&file, &sample, &zeros]);
     keep(&store, &[&course, &file, &sample, &zeros], Kept::Own(Some(5)));
-    keep(&store, &[&with_mode(&sample)], Kept::Own(None));
+    keep(&store, &[&with_mode(&sample)], Kept::Own(Some(0)));
     let staging = store.stage("next").unwrap();
-    for (chunk, is_undercut) in [(&file, true), (&sample, false), (&zeros, false), (&other, false)] {
+    for (chunk, is_undercut) in [(&file, true), (&sample, true), (&zeros, false), (&other, false)] {
         let twin = with_mode(chunk);
         let root = node(&[&twin]);
         put(&staging, &[&root, &twin]);

@@ -68,12 +68,12 @@ impl RootPrices {
     }
 
     /// Durably records the lowest price of a copy for somebody else. Call it before the copy is committed, also if it is free: a
-    /// copy then never makes other content cheaper. Blocks the thread.
+    /// copy then never makes other content cheaper, except that of its own `publisher`. Blocks the thread.
     ///
     /// # Errors
     /// The store fails.
-    pub fn set_floor(&self, root: &Cid, floor: PricePerByte) -> Result<(), Error> {
-        self.store.set_price_floor(root, floor)?;
+    pub fn set_floor(&self, root: &Cid, floor: PricePerByte, publisher: Option<&[u8]>) -> Result<(), Error> {
+        self.store.set_price_floor(root, floor, publisher)?;
         self.node.note_priced_root(!floor.is_free());
         Ok(())
     }

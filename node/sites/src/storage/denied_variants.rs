@@ -1,8 +1,10 @@
 //! The search for the compressed variants of denied files, which have CIDs of their own.
 
 use std::collections::{HashMap, HashSet};
+use std::io::{self, BufReader, Read};
 
 use pop_api_error::Result;
+use pop_dag::unixfs::FileReader;
 use pop_dag::{BlockSource, Cid, unixfs};
 use pop_server::{Encoding, VariantSearch};
 use pop_web_rules::ContentLists;
@@ -22,11 +24,34 @@ struct VersionSearch {
     unread: Vec<DirectoryPair>,
     /// The denied file of each variant that was found.
     found: HashMap<Cid, Cid>,
+    /// The copies of denied files that came with the deploy.
+    deployed: Vec<DeployedCopy>,
+}
+
+/// A file whose name says that it is the compressed form of another. It can have any bytes, even those of another site's file.
+struct DeployedCopy {
+    copy: Cid,
+    encoding: Encoding,
+    file: Cid,
+}
+
+impl DeployedCopy {
+    /// Returns whether it decodes to its file. Blocks the thread.
+    fn is_genuine(&self, blocks: &dyn BlockSource) -> bool {
+        let [Ok(copy), Ok(file)] = [&self.copy, &self.file].map(|cid| FileReader::open(cid, blocks)) else {
+            return false;
+        };
+        let decoded = BufReader::new(self.encoding.decoder(copy));
+        decoded
+            .bytes()
+            .map(io::Result::ok)
+            .eq(BufReader::new(file).bytes().map_while(io::Result::ok).map(Some))
+    }
 }
 
 impl VersionSearch {
     fn new(top: DirectoryPair) -> Self {
-        Self { unread: vec![top], found: HashMap::new() }
+        Self { unread: vec![top], found: HashMap::new(), deployed: Vec::new() }
     }
 
     /// Searches the remaining directories, and keeps those that cannot be read. Blocks the thread.
@@ -56,19 +81,20 @@ impl VersionSearch {
             unixfs::list(&pair.files, blocks)?.into_iter().map(|entry| (entry.name, entry.cid)).collect();
         let mut below = Vec::new();
         for variant in variants {
-            if let Some(&own) = files.get(&variant.name) {
-                // An equal entry is a copy that came with the deploy. It can have any bytes, even those of another site's file.
-                below.extend(
-                    (own != variant.cid).then_some(DirectoryPair { files: own, variants: variant.cid }),
-                );
+            let own = files.get(&variant.name);
+            if let Some(&own) = own.filter(|own| **own != variant.cid) {
+                below.push(DirectoryPair { files: own, variants: variant.cid });
                 continue;
             }
-            let endings = [Encoding::Brotli.ending(), Encoding::Gzip.ending()];
-            let name = endings.into_iter().find_map(|ending| variant.name.strip_suffix(ending));
-            if let Some(file) = name.and_then(|name| files.get(name))
-                && is_denied(file)
-            {
-                self.found.insert(variant.cid, *file);
+            for encoding in [Encoding::Brotli, Encoding::Gzip] {
+                let file = variant.name.strip_suffix(encoding.ending()).and_then(|name| files.get(name));
+                match file.copied().filter(is_denied) {
+                    Some(file) if own.is_some() => {
+                        self.deployed.push(DeployedCopy { copy: variant.cid, encoding, file })
+                    }
+                    Some(file) => _ = self.found.insert(variant.cid, file),
+                    None => {}
+                }
             }
         }
         Ok(below)
@@ -76,12 +102,14 @@ impl VersionSearch {
 }
 
 impl Sites {
-    /// Returns the compressed variants that the stored versions of all sites have of some files. Blocks the thread.
+    /// Returns the compressed variants that the stored versions of all sites have of some files, also deployed ones. Blocks the thread.
     pub fn find_variants(&self, is_wanted: &dyn Fn(&Cid) -> bool) -> Vec<Cid> {
         let search = |top| {
             let mut search = VersionSearch::new(top);
-            search.resume(&self.0.parts.store, is_wanted);
-            search.found.into_keys()
+            let store = &self.0.parts.store;
+            search.resume(store, is_wanted);
+            let genuine = search.deployed.into_iter().filter(|deployed| deployed.is_genuine(store));
+            search.found.into_keys().chain(genuine.map(|deployed| deployed.copy))
         };
         plain_versions(self).into_iter().flat_map(search).collect()
     }

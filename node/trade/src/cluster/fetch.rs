@@ -87,8 +87,12 @@ pub(super) async fn fetch_by_levels(
                 let error = ApiError::new(ErrorCode::NotFound, format!("not found: {why}"));
                 return Err(SourceFailure::new(FailureKind::Final, error).with_tried(why.to_string()));
             }
-            // The next source would find no space either.
-            Err(DealError::Store(error)) if error.is_full() => return Err(error.into()),
+            // The store would refuse the next source too.
+            Err(DealError::Store(error))
+                if error.is_full() || matches!(error, pop_store::Error::Denied { .. }) =>
+            {
+                return Err(error.into());
+            }
             Err(error) => {
                 tracing::debug!(peer = %source.peer, root = %request.root, error = %error_chain(&error), "member did not send content");
             }

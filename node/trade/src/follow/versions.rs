@@ -245,7 +245,7 @@ impl Follower<'_> {
         let Version { root, price, .. } = version.clone();
         let prices = self.follows.0.provider.prices();
         let commit = self.follows.0.shared.with_store(move |store| -> Result<_> {
-            prices.set_floor(&root, price)?;
+            prices.set_floor(&root, price, None)?;
             let keys = ref_entries(&root, &staging);
             staging.commit(Ref { keys, complete: true, last_used: unix_seconds(), ..Ref::new(root) })?;
             Ok(store.ref_meta(&root)?.map_or(ByteCount::ZERO, |known| known.size))

@@ -176,7 +176,7 @@ async fn fetch_root(
         // The retrieval commits the root, and its price must hold from then on.
         let prices = state.provider.prices();
         let root = found.root;
-        state.shared.pool.run(move || prices.set_floor(&root, earlier.max(max_price))).await??;
+        state.shared.pool.run(move || prices.set_floor(&root, earlier.max(max_price), None)).await??;
     }
     let retrieved = retriever.retrieve(RetrievalJob::new(request, SourceChoice::All)).await;
     if may_pay {
@@ -186,7 +186,7 @@ async fn fetch_root(
         let root = found.root;
         let settle = move || {
             if was_free {
-                prices.set_floor(&root, earlier)?;
+                prices.set_floor(&root, earlier, None)?;
             }
             prices.clear_floor(&root)
         };

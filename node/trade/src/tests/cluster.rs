@@ -58,7 +58,7 @@ async fn the_copy_of_what_a_member_sells_is_published_only_with_a_price() {
     holder.shared.store.share_cache(false);
     holder.add_file(1000, 1);
     for floor in [PricePerByte::FREE, price()] {
-        holder.trade.prices().set_floor(&root, floor).unwrap();
+        holder.trade.prices().set_floor(&root, floor, None).unwrap();
         within(crate::replication::audience::follow(&holder.trade.replication, seller.id(), root)).await;
         assert_eq!(holder.shared.store.is_published(&root), !floor.is_free());
     }

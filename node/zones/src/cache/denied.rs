@@ -1,4 +1,5 @@
-//! The deny list and compressed responses. A denial names plain bytes, so the store cannot refuse these itself.
+//! The deny list and responses that are compressed or stored in several parts. A denial names a whole plain file, so the store cannot
+//! refuse these itself.
 //!
 //! While the list has entries, a complete response is decoded before its first hit, or in the background if that is earlier.
 
@@ -41,7 +42,7 @@ pub(crate) struct DenialChecks {
     decoders: Arc<Semaphore>,
 }
 
-/// A compressed body, and the version of the deny list for which a result holds.
+/// A body, and the version of the deny list for which a result holds.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct CheckedBody {
     id: Digest,
@@ -104,7 +105,7 @@ impl Cache {
         std::mem::replace(&mut self.denials.unchecked.lock(), Unchecked::Keys(HashSet::new()))
     }
 
-    /// Returns whether a complete response is plain, or is known not to be the compressed form of a denied file.
+    /// Returns whether a complete response needs no check, or has passed it.
     pub(crate) fn has_passed_denials(
         &self,
         head: &HeaderMap,
@@ -113,6 +114,14 @@ impl Cache {
     ) -> bool {
         self.checked_body(head, small, roots)
             .is_none_or(|body| self.denials.results.get(&body) == Some(false))
+    }
+
+    /// Returns whether a body may be a denied file in compressed form. [`Self::drop_if_denied`] then publishes it.
+    pub(super) fn defer_publication(&self, entry: &Entry) -> bool {
+        let is_deferred =
+            self.store.has_denials() && self.checked_body(&entry.headers(), None, &[]).is_some();
+        entry.parts.awaits_publication.store(is_deferred, Ordering::Relaxed);
+        is_deferred
     }
 
     /// Removes the entries whose bodies have arrived and are denied, or cannot be checked in time. Cancel safe.
@@ -126,7 +135,7 @@ impl Cache {
         }
     }
 
-    /// Removes the complete responses for a key that are the compressed form of a denied file, and adds to `search` what it has
+    /// Removes the complete responses for a key that are a denied file, and adds to `search` what it has
     /// done. Blocks the thread.
     pub(crate) fn drop_if_denied(&self, key: &Key, search: &mut DenialSearch) {
         for entry in self.entries.load(key).iter().take_while(|_| !self.stop.is_cancelled()) {
@@ -141,6 +150,11 @@ impl Cache {
                 self.refuse(entry);
                 search.responses += 1;
                 search.roots.extend(roots);
+            } else if is_denied == Some(false)
+                && entry.parts.awaits_publication.swap(false, Ordering::Relaxed)
+                && let Err(error) = roots.iter().try_for_each(|root| self.store.publish(root).map(drop))
+            {
+                tracing::warn!(error = %pop_task::error_chain(&error), "cannot publish a response");
             }
         }
     }
@@ -169,12 +183,13 @@ impl Cache {
         self.denials.results.get_or_insert_async(&body, decode).await.ok()
     }
 
-    fn refuse(&self, entry: &Entry) {
+    /// Removes the body of an entry, and stores none for its key for a while.
+    pub(super) fn refuse(&self, entry: &Entry) {
         self.flights.set_refusal(&entry.key, Some(Refusal::Withheld));
         self.entries.remove_body(entry);
     }
 
-    /// Returns `None` for a response that is plain or incomplete.
+    /// Returns `None` for a response that is incomplete, or plain and one file.
     fn body_to_check(&self, entry: &Entry) -> Option<(CheckedBody, Vec<Cid>)> {
         let roots = entry.parts.committed_roots()?;
         Some((self.checked_body(&entry.headers(), entry.parts.small.as_ref(), &roots)?, roots))
@@ -186,7 +201,8 @@ impl Cache {
         small: Option<&ObjectBody>,
         roots: &[Cid],
     ) -> Option<CheckedBody> {
-        let encoding = Encoding::of(head).filter(|encoding| *encoding != Encoding::Identity)?;
+        let encoding =
+            Encoding::of(head).filter(|encoding| *encoding != Encoding::Identity || roots.len() > 1)?;
         let of_roots = || sha256(&Vec::from_iter(roots.iter().flat_map(Cid::to_bytes)));
         let id = small.map_or_else(of_roots, |body| body.digest);
         Some(CheckedBody { id, encoding, version: self.entries.objects.withheld_version() })

@@ -146,7 +146,7 @@ impl Filler {
             } else if size.is_none() && position > self.cache.max_body(false) {
                 Some(Refusal::TooLarge)
             } else {
-                (!self.store_leaf(is_last).await?).then_some(Refusal::NoSpace)
+                self.store_leaf(is_last).await?
             };
             if refusal.is_some() {
                 self.cache.flights.set_refusal(&self.entry.key, refusal);
@@ -178,15 +178,15 @@ impl Filler {
             && state.size > Some(self.cache.limits.whole)
     }
 
-    /// Stages the bytes since the last leaf. Returns false if the store does not take them.
-    async fn store_leaf(&mut self, is_last: bool) -> Result<bool, Failure> {
+    /// Stages the bytes since the last leaf. Returns the reason if the store does not take them.
+    async fn store_leaf(&mut self, is_last: bool) -> Result<Option<Refusal>, Failure> {
         let data = self.claim.tail();
         if data.is_empty() {
             self.claim.complete_tail(PartSource::Memory(data), is_last);
-            return Ok(true);
+            return Ok(None);
         }
         if self.entry.parts.state.lock().is_unstorable {
-            return Ok(false);
+            return Ok(Some(Refusal::NoSpace));
         }
         let (cache, staged) = (Arc::clone(&self.cache), self.staged.clone());
         let put = self.cache.pool.run(move || {
@@ -199,11 +199,15 @@ impl Filler {
             ))
         });
         let put = put.await?.inspect_err(|error| tracing::debug!(%error, "cannot store a response"));
-        let Ok((leaf, staged)) = put else { return Ok(false) };
+        let (leaf, staged) = match put {
+            Ok(put) => put,
+            Err(pop_store::Error::Denied { .. }) => return Ok(Some(Refusal::Withheld)),
+            Err(_) => return Ok(Some(Refusal::NoSpace)),
+        };
         self.claim.complete_tail(PartSource::Leaf(leaf.cid, Arc::clone(&staged)), is_last);
         self.leaves.push(leaf);
         self.staged = Some(staged);
-        Ok(true)
+        Ok(None)
     }
 
     /// Passes the staged leaves to the writer, as one part or as slices.

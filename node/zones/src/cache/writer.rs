@@ -16,6 +16,9 @@ use crate::storage::parts::PartSource;
 /// The number of seconds with hits after which the copy of another member's body is kept like others.
 const KEEP_COPY_AFTER: u32 = 4;
 
+/// One of the ways in which a staging area commits refs.
+type CommitRefs = fn(Staging, Vec<Ref>) -> Result<(), pop_store::Error>;
+
 /// A part whose blocks are staged.
 struct StagedPart {
     commit: Commit,
@@ -26,9 +29,16 @@ struct StagedPart {
 /// Turns parts into refs, with one sync for all. If that fails, their entries are removed. Blocks the thread.
 pub(crate) fn commit(cache: &Cache, commits: Vec<Commit>) {
     let (shared, unlisted): (Vec<_>, Vec<_>) = commits.into_iter().partition(|commit| commit.is_shared);
-    for group in [shared, unlisted].into_iter().filter(|group| !group.is_empty()) {
+    let (unchecked, published): (Vec<_>, Vec<_>) =
+        shared.into_iter().partition(|commit| cache.defer_publication(&commit.entry));
+    let groups: [(_, CommitRefs); 3] = [
+        (published, Staging::commit_published),
+        (unchecked, Staging::commit_all),
+        (unlisted, Staging::commit_unlisted),
+    ];
+    for (group, commit_refs) in groups.into_iter().filter(|(group, _)| !group.is_empty()) {
         let entries: Vec<_> = group.iter().map(|commit| commit.entry.clone()).collect();
-        if let Err(error) = commit_group(cache, group) {
+        if let Err(error) = commit_group(cache, group, commit_refs) {
             if error.is_full() {
                 cache.on_full();
             } else {
@@ -83,31 +93,25 @@ pub(crate) fn flush(cache: &Cache, has_zones: bool) {
     }
 }
 
-fn commit_group(cache: &Cache, group: Vec<Commit>) -> Result<(), pop_store::Error> {
+fn commit_group(cache: &Cache, group: Vec<Commit>, commit_refs: CommitRefs) -> Result<(), pop_store::Error> {
     let (staged, now, mut parts) = (cache.stage()?, unix_seconds(), Vec::new());
     // As for a retrieval, the commit then does not bring back what the owner has removed.
     staged.staging.set_discardable(now)?;
     for commit in group {
-        match stage_root(&staged.staging, &commit.content)? {
-            Some((root, _)) if cache.store.is_withheld(&root) => {
-                cache.flights.set_refusal(&commit.entry.key, Some(Refusal::Withheld));
-                cache.entries.remove_body(&commit.entry);
+        match stage_root(&staged.staging, &commit.content) {
+            Ok(Some((root, size))) if !cache.store.is_withheld(&root) => {
+                parts.push(StagedPart { range: commit.start..commit.start + size.get(), root, commit });
             }
-            Some((root, size)) => {
-                parts.push(StagedPart { range: commit.start..commit.start + size.get(), root, commit })
-            }
-            None => cache.entries.remove_body(&commit.entry),
+            Ok(Some(_)) | Err(pop_store::Error::Denied { .. }) => cache.refuse(&commit.entry),
+            Ok(None) => cache.entries.remove_body(&commit.entry),
+            Err(error) => return Err(error),
         }
     }
     let refs =
         parts.iter().map(|part| Ref { complete: true, last_used: now, ..Ref::new(part.root) }).collect();
     // Without these guards, an eviction could take a new ref before its readers have theirs.
     let _guards: Vec<_> = parts.iter().map(|part| cache.store.protect(&part.root)).collect();
-    if parts.iter().all(|part| part.commit.is_shared) {
-        staged.staging.clone().commit_published(refs)?;
-    } else {
-        staged.staging.clone().commit_unlisted(refs)?;
-    }
+    commit_refs(staged.staging.clone(), refs)?;
     for StagedPart { commit, range, root } in parts {
         commit.entry.parts.update(|state| state.insert(range.clone(), PartSource::Ref(root)));
         cache.guards.protect(&commit.entry.parts, &range);

@@ -39,6 +39,8 @@ pub(crate) struct Parts {
     pub(crate) small: Option<ObjectBody>,
     /// Whether an entry with this body was the last one, and was removed.
     pub(crate) is_dropped: AtomicBool,
+    /// Whether its refs are published once it has passed the deny list.
+    pub(crate) awaits_publication: AtomicBool,
     pub(crate) state: Mutex<PartsState>,
     /// Notified after each change of the state.
     pub(crate) changed: Notify,
@@ -152,7 +154,15 @@ impl Parts {
             state.insert(0..ByteCount::of(data).get(), PartSource::Memory(data.clone()));
         }
         let (is_dropped, changed) = (AtomicBool::new(false), Notify::new());
-        Arc::new(Self { validator, key, small, is_dropped, state: Mutex::new(state), changed })
+        Arc::new(Self {
+            validator,
+            key,
+            small,
+            is_dropped,
+            awaits_publication: AtomicBool::new(false),
+            state: Mutex::new(state),
+            changed,
+        })
     }
 
     /// Changes the state, and wakes the readers.
@@ -187,9 +197,8 @@ impl Parts {
         let state = self.state.lock();
         let has_arrived = state.size.is_some_and(|size| state.covers(&(0..size)))
             && state.fills.iter().all(|fill| fill.position() >= fill.range.end);
-        let is_storable = !state.is_unstorable;
         drop(state);
-        has_arrived && is_storable && self.committed_roots().is_none()
+        has_arrived && self.committed_roots().is_none()
     }
 
     /// Returns whether an offset is far ahead of the arriving body, with which no range can be combined for lack of a validator.

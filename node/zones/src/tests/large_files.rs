@@ -205,3 +205,19 @@ async fn a_stalled_body_is_continued_or_fetched_again_for_the_next_client() {
         assert_eq!(file.lock().requests[0], request);
     }
 }
+
+#[tokio::test]
+async fn a_file_in_slices_is_no_hit_once_its_cid_is_denied() {
+    use pop_dag::unixfs::{ChunkingOptions, FileInput, add_content};
+    let (origin, data) = (Origin::new().await, content(6 * MIB, 0));
+    let (node, file) = (Node::new(&origin), origin.serve(&data, TAGGED));
+    node.get("/x", "").await;
+    node.wait_for_bodies(3).await;
+    let input = FileInput { reader: &mut &data[..], name: None, size: None };
+    let whole =
+        add_content(input, &ChunkingOptions::default(), &mut pop_dag::MemoryBlocks::new(), &mut |_| {});
+    let plan = pop_store::DenialPlan::new(whole.unwrap().cid, vec![node.store.clone()]).unwrap();
+    node.store.deny(&plan, 0).unwrap();
+    assert!(node.get("/x", "").await.is(200, &data));
+    assert_eq!(file.lock().requests, ["all", "all"]);
+}

@@ -281,3 +281,24 @@ fn a_new_backup_has_the_other_files_of_roots_sites_and_shares() {
 fn is_whole(node: &Node, cid: &str) -> bool {
     node.call(&["list", "--search", cid]).unwrap()["roots"][0]["complete"] == true
 }
+
+#[test]
+fn the_plain_cid_of_a_file_denies_it_in_any_stored_encoding() {
+    let (_, files) = add_files(&Node::start(&[]).unwrap());
+    let node = Node::start(&GATEWAY).unwrap();
+    for file in &files {
+        fs::write(node.file(file.name), &file.bytes).unwrap();
+    }
+    let encodings: [&[&str]; 3] =
+        [&["--preserve"], &["--profile", "unixfs-v0-2015"], &["--chunker", "size-512"]];
+    let roots = encodings.map(|flags| {
+        string_field(&add(&node, &[flags, &FILES.map(|(name, _)| name)].concat()).unwrap(), "root").unwrap()
+    });
+    for file in &files[..2] {
+        node.call(&["deny", &file.cid]).unwrap();
+    }
+    for root in roots {
+        check(&files, &[(&root, &|file| fetch(&node, &format!("{root}/{}", file.name)).is_some())]);
+    }
+    add(&node, &["--preserve", "large"]).unwrap_err().assert_code(6);
+}

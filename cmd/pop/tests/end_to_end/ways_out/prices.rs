@@ -113,16 +113,16 @@ fn a_stored_root_needs_a_price_before_it_can_make_a_course_cheaper() {
     seller.call(&["share", &private, "--private"]).unwrap();
     let cached = add_with("notes");
     seller.call(&["unpin", &cached]).unwrap();
+    let add_course = ["add", "file", "--price", PRICE];
+    assert!(seller.call(&add_course).unwrap_err().assert_code(6).contains(&cached));
+    seller.call(&["rm", &cached]).unwrap();
     let course = Published::add(&seller, 1, &["--price", PRICE]);
 
-    seller.call(&["pin", &cached]).unwrap_err().assert_code(6);
     seller.call(&["share", &private, "--public"]).unwrap_err().assert_code(6);
     seller.call(&["share", &course.file, "--public"]).unwrap();
     assert_eq!(statuses(&seller, &course), [402; 4]);
 
-    seller.call(&["price", "set", &cached, PRICE]).unwrap();
-    seller.call(&["pin", &cached]).unwrap();
-    assert_eq!(statuses(&seller, &course), [402; 4]);
+    seller.call(&["price", "set", &course.root, "1 FIL/GiB"]).unwrap();
     seller.call(&["price", "set", &private, "0"]).unwrap();
     seller.call(&["share", &private, "--public"]).unwrap();
     assert_eq!(statuses(&seller, &course)[0], 200);
@@ -177,7 +177,8 @@ fn the_files_of_a_course_need_a_price_in_any_chunks() {
         let course = string_field(&add(&[sold, &["--price", PRICE]].concat()).unwrap(), "root").unwrap();
         assert!(add(again).unwrap_err().assert_code(6).contains(&course), "{again:?}");
         add(&[again, &["--price", "0"]].concat()).unwrap();
-        add(&[again, &["--name", "other"]].concat()).unwrap();
+        // The sample can end, and the course would then stay free.
+        add(&[again, &["--name", "other"]].concat()).unwrap_err().assert_code(6);
     }
     fs::write(seller.file("file"), random_bytes(8192, 9)).unwrap();
     add(&[]).unwrap();
@@ -225,8 +226,53 @@ fn no_way_of_publishing_gives_a_sold_file_away_in_another_encoding() {
 
     seller.call(&["share", &course, "--private"]).unwrap();
     seller.call(&["add", "site/file.bin"]).unwrap_err().assert_code(6);
-    // Every visitor of the site gets the file for free.
+}
+
+#[test]
+fn the_name_of_a_site_gives_no_sold_block_away() {
+    let seller = Node::start(&FLAGS[..2]).unwrap();
+    fs::create_dir(seller.file("site")).unwrap();
+    fs::write(seller.file("site/file.bin"), random_bytes(5000, 1)).unwrap();
+    fs::write(seller.file("site/index.html"), "page").unwrap();
+    let added = seller.call(&["add", "site/file.bin", "--price", PRICE]).unwrap();
+    let file = string_field(&added["entries"][0], "cid").unwrap();
+    seller.call(&["site", "deploy", "a.test", "site"]).unwrap();
     seller.call(&["community", "invite", "a.test"]).unwrap();
+    let gateway = seller.gateway().unwrap();
+    assert_eq!(http::get(gateway, &format!("/ipfs/{file}")).unwrap().head.status, 402);
+    seller.call(&["price", "set", added["root"].as_str().unwrap(), "1 FIL/GiB"]).unwrap();
+    let page = http::send_to_host(gateway, "a.test", "/file.bin", "").unwrap();
+    assert_eq!(page.read_response().unwrap().head.status, 200);
+}
+
+#[test]
+fn of_a_free_and_a_priced_version_at_the_same_time_one_is_refused() {
+    let seller = Node::start(&[]).unwrap();
+    for seed in 0..4 {
+        fs::write(seller.file("file"), random_bytes(100_000, seed)).unwrap();
+        let add =
+            |flags: &[&str]| seller.call(&[&["add", "file", "--cache-rf", "0"], flags].concat()).is_ok();
+        std::thread::scope(|scope| {
+            let free = scope.spawn(|| add(&["--chunker", "size-4096"]));
+            assert_ne!(add(&["--price", PRICE]), free.join().unwrap(), "{seed}");
+        });
+    }
+}
+
+#[test]
+fn a_refusal_names_all_roots_that_need_a_price_whatever_the_price_of_the_node() {
+    let seller = Node::start(&["--price", PRICE]).unwrap();
+    let [first, second, third] = [1, 2, 3].map(|seed| {
+        let names = [seed, seed + 1].map(|seed| {
+            fs::write(seller.file(&seed.to_string()), random_bytes(100, seed)).unwrap();
+            seed.to_string()
+        });
+        string_field(&seller.call(&["add", &names[0], &names[1]]).unwrap(), "root").unwrap()
+    });
+    let set = |flags: &[&str]| seller.call(&[&["price", "set", &third, PRICE], flags].concat());
+    let error = set(&[]).unwrap_err();
+    assert!([&first, &second].iter().all(|root| error.assert_code(6).contains(*root)), "{error}");
+    set(&["--also", &first, "--also", &second]).unwrap();
 }
 
 #[test]
@@ -266,9 +312,46 @@ fn an_earlier_version_in_another_encoding_keeps_no_course_free() {
     for (seed, flags) in (0..).zip(encodings) {
         fs::write(seller.file("file"), random_bytes(8192, seed)).unwrap();
         add(flags).unwrap();
-        assert!(
-            add(&["--price", PRICE]).unwrap_err().assert_code(6).contains("would not apply"),
-            "{flags:?}"
-        );
+        assert!(add(&["--price", PRICE]).unwrap_err().assert_code(6).contains("are also in"), "{flags:?}");
     }
+}
+
+#[test]
+fn a_version_in_place_that_cannot_be_read_fails_the_check() {
+    let seller = Node::start(&[]).unwrap();
+    for name in ["old", "new"] {
+        fs::write(seller.file(name), random_bytes(8192, 1)).unwrap();
+    }
+    seller.call(&["add", "old", "--in-place", "--chunker", "size-4096"]).unwrap();
+    fs::remove_file(seller.file("old")).unwrap();
+    let error = seller.call(&["add", "new", "--price", PRICE]).unwrap_err().to_string();
+    assert!(error.contains("moved or deleted"), "{error}");
+}
+
+#[test]
+fn a_pinned_file_keeps_its_price_without_its_root_until_that_is_unset() {
+    let seller = Node::start(&FLAGS[..2]).unwrap();
+    let course = Published::add(&seller, 1, &["--price", PRICE]);
+    let file = course.file.as_str();
+    for command in [["pin", file], ["rm", &course.root], ["unpin", file], ["pin", file]] {
+        seller.call(&command).unwrap();
+        assert_ne!(statuses(&seller, &course)[1], 200, "{command:?}");
+    }
+    seller.call(&["price", "unset", file]).unwrap();
+    assert_eq!(statuses(&seller, &course)[1], 200);
+}
+
+#[test]
+fn a_follower_of_a_course_and_a_free_archive_with_a_common_file_gives_the_archive_away() {
+    let [publisher, follower] = [(); 2].map(|()| Node::start(&[]).unwrap());
+    let roots = [("archive", "0"), ("course", PRICE)].map(|(name, price)| {
+        fs::create_dir(publisher.file(name)).unwrap();
+        fs::write(publisher.file(name).join("LICENSE"), "the same for both").unwrap();
+        fs::write(publisher.file(name).join("file"), name).unwrap();
+        let added = publisher.call(&["add", name, "--name", name, "--price", price, "--invite"]).unwrap();
+        follower.call(&["follow", added["invitation"].as_str().unwrap(), "--space", "1MiB"]).unwrap();
+        string_field(&added, "root").unwrap()
+    });
+    let prices = roots.map(|root| follower.call(&["price", "show", &root]).unwrap()["price"].clone());
+    assert_eq!(prices, ["0 FIL/GiB", PRICE]);
 }

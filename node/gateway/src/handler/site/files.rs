@@ -121,6 +121,8 @@ impl<'a> SiteFiles<'a> {
             self.state.lists.check_block(block, file.path.get(*start..).unwrap_or_default())?;
         }
         self.state.lists.check_block(&file.resolved.cid, &[])?;
+        // A compressed copy would be sent without reading any of its blocks.
+        file.reader.check_not_denied(&file.resolved.cid)?;
         Ok(Some(file))
     }
 

@@ -101,7 +101,7 @@ impl LeaseTable {
         if self.store.has(root)? && self.store.ref_meta(root)?.is_none() {
             self.check_price(root, terms)?;
         }
-        self.provider.prices().set_floor(root, terms.min_price)?;
+        self.provider.prices().set_floor(root, terms.min_price, None)?;
         Ok(true)
     }
 
@@ -175,7 +175,9 @@ impl LeaseTable {
             let followed = others.iter().filter(|other| other.is_followed);
             let floor = followed.map(|other| other.terms.min_price).fold(terms.min_price, Ord::max);
             undercut.extend(others.iter().filter(|other| other.terms.min_price > floor));
-            self.provider.prices().set_floor(&root, floor)?;
+            let only_publisher =
+                others.iter().all(|other| other.terms.min_price.is_free()).then(|| publisher.to_bytes());
+            self.provider.prices().set_floor(&root, floor, only_publisher.as_deref())?;
             self.set_audience(request, &meta)?;
         }
         self.store.state().apply(rows::put_lease(Batch::new(), &lease))?;

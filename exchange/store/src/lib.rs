@@ -51,6 +51,7 @@ mod cache;
 mod chunk_checksums;
 mod clean;
 mod completeness;
+mod default_chunks;
 mod denials;
 mod entry_file;
 mod error;
@@ -84,6 +85,7 @@ mod withheld;
 #[cfg(test)]
 mod tests;
 
+pub use crate::default_chunks::{DEFAULT_CHUNK, to_default_chunks};
 pub use crate::denials::Denial;
 pub use crate::error::{Error, KeyValueError, OpenError, SpaceLimit};
 pub use crate::evict::{CacheUsage, HitStats, PolicyKind};

@@ -346,7 +346,7 @@ impl Staging {
     /// # Errors
     /// The ref is marked as complete but a block is missing, the staging area is closed, or an I/O error occurs.
     pub fn commit(self, new_ref: Ref) -> Result<(), Error> {
-        self.inner.commit(&self.staged, vec![new_ref], Visibility::Listed)
+        self.commit_as(vec![new_ref], Visibility::Listed)
     }
 
     /// Like [`Self::commit`], but commits several refs in one durable step. Refs of the same root are merged.
@@ -354,7 +354,7 @@ impl Staging {
     /// # Errors
     /// As [`Self::commit`].
     pub fn commit_all(self, refs: Vec<Ref>) -> Result<(), Error> {
-        self.inner.commit(&self.staged, refs, Visibility::Listed)
+        self.commit_as(refs, Visibility::Listed)
     }
 
     /// Like [`Self::commit_all`], and [publishes](super::Store::publish) the roots in the same step.
@@ -362,7 +362,7 @@ impl Staging {
     /// # Errors
     /// As [`Self::commit`].
     pub fn commit_published(self, refs: Vec<Ref>) -> Result<(), Error> {
-        self.inner.commit(&self.staged, refs, Visibility::Published)
+        self.commit_as(refs, Visibility::Published)
     }
 
     /// Like [`Self::commit_all`], but refs that do not exist yet are [unlisted](super::Store::is_unlisted), until another kind of
@@ -371,7 +371,12 @@ impl Staging {
     /// # Errors
     /// As [`Self::commit`].
     pub fn commit_unlisted(self, refs: Vec<Ref>) -> Result<(), Error> {
-        self.inner.commit(&self.staged, refs, Visibility::Unlisted)
+        self.commit_as(refs, Visibility::Unlisted)
+    }
+
+    fn commit_as(&self, refs: Vec<Ref>, visibility: Visibility) -> Result<(), Error> {
+        self.check_files_not_denied(refs.iter().map(|found| found.root).collect())?;
+        self.inner.commit(&self.staged, refs, visibility)
     }
 
     /// Moves all blocks of `other` into this staging area and ends `other`, including its roots. Every block stays

@@ -302,3 +302,29 @@ fn the_plain_cid_of_a_file_denies_it_in_any_stored_encoding() {
     }
     add(&node, &["--preserve", "large"]).unwrap_err().assert_code(6);
 }
+
+#[test]
+fn a_file_that_is_denied_before_it_arrives_is_refused_in_any_encoding() {
+    let origin = Node::start(&[]).unwrap();
+    let (_, files) = add_files(&origin);
+    let node = Node::start(&[]).unwrap();
+    for file in &files {
+        fs::write(node.file(file.name), &file.bytes).unwrap();
+    }
+    for file in &files[..2] {
+        node.call(&["deny", &file.cid]).unwrap();
+    }
+    let source = origin.address().unwrap();
+    let other_chunks = |file: &File| {
+        string_field(&add(&origin, &["--chunker", "size-512", file.name]).unwrap(), "root").unwrap()
+    };
+    check(
+        &files,
+        &[
+            ("mode", &|file| add(&node, &["--preserve", file.name]).is_ok()),
+            ("profile", &|file| add(&node, &["--profile", "unixfs-v0-2015", file.name]).is_ok()),
+            ("share", &|file| node.call(&["share", file.name]).is_ok()),
+            ("retrieval", &|file| can_retrieve(&node, &other_chunks(file), &["--peer", &source])),
+        ],
+    );
+}

@@ -27,6 +27,8 @@ const LATE_HEAD: Duration = Duration::from_secs(5);
 /// What a connection is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Activity {
+    /// Its core has not read from it yet, so its request may be waiting in the socket.
+    Queued,
     /// It is between two requests.
     Idle,
     /// It has not completed its handshake or the head of a request.
@@ -137,7 +139,7 @@ impl RateWindow {
 impl Progress {
     /// Returns whether it is too early to judge the connection.
     pub(super) fn is_in_grace(self) -> bool {
-        self.duration < GRACE
+        self.duration < GRACE || self.activity == Activity::Queued
     }
 
     /// Returns whether the connection holds buffers for a client that it waits for.
@@ -152,7 +154,7 @@ impl Progress {
     }
 
     /// Returns why the connection may be evicted, if it may. `holds_most` is whether its address has more than half of all.
-    pub(super) fn verdict(self, holds_most: bool) -> Option<EvictReason> {
+    pub(crate) fn verdict(self, holds_most: bool) -> Option<EvictReason> {
         if self.is_in_grace() {
             return None;
         }
@@ -162,7 +164,7 @@ impl Progress {
             Activity::Transfer if self.rate < MIN_RATE => Some(EvictReason::Slow),
             Activity::Stream if self.rate < MIN_RATE => Some(EvictReason::Stream),
             Activity::Transfer | Activity::Stream => holds_most.then_some(EvictReason::Share),
-            Activity::Working => None,
+            Activity::Queued | Activity::Working => None,
         }
     }
 }

@@ -202,7 +202,6 @@ fn spawn_connection(
     let watched = WatchedConnection { stats: Arc::clone(&stats), limits: stream_limits(state, &stats, info) };
     let network = (!watched.limits.is_proxy).then(|| client_network(info.peer.ip()));
     let now = Instant::now();
-    stats.observe_progress(now);
     let task_state = Arc::clone(state);
     let metrics = state.reporter.metrics.clone();
     let listed = Arc::<ConnectionStats>::clone(&stats);

@@ -52,6 +52,8 @@ const MAX_UNSENT_PAGES: u32 = 8 << 20;
 pub(super) struct ConnectionStats {
     /// The meter for the requests whose client is the peer itself.
     pub(super) meter: std::sync::OnceLock<pop_task::limiter::Meter>,
+    /// Whether its task has begun to read.
+    is_started: AtomicBool,
     read: AtomicU64,
     written: AtomicU64,
     /// Whether a write waits for the client. The timeouts of HTTP/2 streams share it.
@@ -417,6 +419,11 @@ impl AsyncRead for MeteredStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.stats.is_started.load(Ordering::Relaxed) {
+            self.stats.is_started.store(true, Ordering::Relaxed);
+            // The time without a head begins now.
+            self.stats.observe_progress(Instant::now());
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let size = u64::try_from(buffer.filled().len().saturating_sub(before)).unwrap_or(u64::MAX);

@@ -1,5 +1,6 @@
 //! The progress of a connection, derived from its counters.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
@@ -22,8 +23,9 @@ impl ConnectionStats {
         let streams = self.open_streams.get();
         let waiting = self.waiting_for_client.get();
         let needs_client = waiting > 0 || self.buffered_frames.get() > 0;
-        let activity = if stats.is_write_blocked || (needs_client && waiting + streams >= stats.requests_open)
-        {
+        let activity = if !self.is_started.load(Ordering::Relaxed) {
+            Activity::Queued
+        } else if stats.is_write_blocked || (needs_client && waiting + streams >= stats.requests_open) {
             Activity::Transfer
         } else if stats.requests_open > streams {
             Activity::Working
@@ -64,5 +66,28 @@ impl Evictable for WatchedConnection {
         if !matches!(reason, EvictReason::Idle | EvictReason::Head) {
             self.stats.set_truncated();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use tokio::io::AsyncReadExt;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::eviction::rule::GRACE;
+    use crate::server::metered_stream::MeteredStream;
+
+    #[tokio::test]
+    async fn a_connection_lacks_a_head_only_once_its_core_has_looked_for_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let stats = Arc::<ConnectionStats>::default();
+        let mut stream = MeteredStream::new(client, Arc::clone(&stats));
+        let verdict = |graces: u32| stats.observe_progress(Instant::now() + GRACE * graces).verdict(false);
+        assert_eq!([verdict(0), verdict(9)], [None; 2]);
+        assert!(stream.read(&mut [0]).now_or_never().is_none());
+        assert_eq!(verdict(2), Some(EvictReason::Head));
     }
 }

@@ -168,7 +168,8 @@ pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: boo
     }
     publication::on_owner_pin(node, root.0, pinned).await?;
     node.sites.on_owner_pin(root.0, pinned).await?;
-    let (public, private) = (node.store.clone(), node.private.clone());
+    let public = node.store.clone();
+    let private = node.private.clone();
     let pin = move |store: &Store| {
         let _hold = public.hold_prices(false);
         if pinned {

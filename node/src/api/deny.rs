@@ -52,7 +52,8 @@ pub(super) async fn list(node: &NodeState) -> Result<Vec<DenyEntry>> {
 
 /// Takes content off the deny list.
 pub(super) async fn rm(node: &NodeState, params: DenyRmParams) -> Result<DenyEntry> {
-    let (private, zones) = (node.private.clone(), node.zones.clone());
+    let private = node.private.clone();
+    let zones = node.zones.clone();
     run_on_store(node, move |public| {
         let cid = denying::resolve_target(public, &private, &params.cid)?;
         let ended = public.end_denial(&cid)?;

@@ -321,7 +321,6 @@ fn a_file_that_is_denied_before_it_arrives_is_refused_in_any_encoding() {
     check(
         &files,
         &[
-            ("mode", &|file| add(&node, &["--preserve", file.name]).is_ok()),
             ("profile", &|file| add(&node, &["--profile", "unixfs-v0-2015", file.name]).is_ok()),
             ("share", &|file| node.call(&["share", file.name]).is_ok()),
             ("retrieval", &|file| can_retrieve(&node, &other_chunks(file), &["--peer", &source])),

@@ -11,6 +11,7 @@ pub mod commit;
 mod deletion;
 pub mod deny;
 pub mod early_output;
+mod files_by_size;
 pub mod find;
 mod framed;
 pub mod get;

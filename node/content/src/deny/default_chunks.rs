@@ -6,7 +6,7 @@ use pop_api_error::Result;
 use pop_dag::{Block, Cid, Codec};
 use pop_store::{DEFAULT_CHUNK, DenialPlan, Store, to_default_chunks};
 
-use crate::price_check::list_files;
+use crate::files_by_size::list_files;
 
 /// A reader of files, which counts their bytes. All its calls block the thread.
 pub(super) struct DefaultChunks<'a> {

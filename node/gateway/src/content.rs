@@ -112,12 +112,11 @@ pub trait Content: Send + Sync + 'static {
         false
     }
 
-    /// Returns the price of the content below `root`, or `None` if it is free over HTTP. Blocks the
-    /// thread.
+    /// Returns the price of the content below `root`, or `None` if that at `path` is free over HTTP. Blocks the thread.
     ///
     /// # Errors
     /// The price is unknown. The content must not be served for free then.
-    fn price_offer(&self, _root: &Cid) -> Result<Option<ContentOffer>, PriceUnknown> {
+    fn price_offer(&self, _root: &Cid, _path: &[String]) -> Result<Option<ContentOffer>, PriceUnknown> {
         Ok(None)
     }
 

@@ -51,7 +51,7 @@ impl Content for FakeContent {
         Some(Box::new(Arc::clone(&self.guards)))
     }
 
-    fn price_offer(&self, _root: &Cid) -> Result<Option<ContentOffer>, PriceUnknown> {
+    fn price_offer(&self, _root: &Cid, _path: &[String]) -> Result<Option<ContentOffer>, PriceUnknown> {
         self.price.clone()
     }
 }

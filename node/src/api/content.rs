@@ -159,7 +159,7 @@ pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: boo
     let root = params.root;
     let checked_prices = node.store.prices_version();
     if pinned {
-        run_on_store(node, move |store| Ok(store.set_pinned_part(&root.0, true)?)).await?;
+        run_on_store(node, move |store| Ok(store.keep_price(&root.0)?)).await?;
         publication::prepare(node, root.0).await?;
         publication::check_prices(node, root.0).await?;
         inner_content::make_root(node, root.0).await?;
@@ -201,9 +201,7 @@ pub(super) async fn rm(node: &NodeState, params: RootParams) -> Result<FreedSpac
         Err(error) => return Err(inner_content::explain_removal(node, root, error).await),
     };
     node.trade.cancel_copies(root).await;
-    let forget =
-        move |public: &Store| Ok(public.set_price(&root, None).and(public.set_pinned_part(&root, false))?);
-    run_on_store(node, forget).await?;
+    run_on_store(node, move |public| Ok(public.forget_price(&root)?)).await?;
     Ok(FreedSpace { freed, verified: None })
 }
 

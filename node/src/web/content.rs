@@ -224,15 +224,13 @@ impl Content for NodeContent {
         !self.node.store.price_of_block(block, PricePerByte::FREE).is_ok_and(PricePerByte::is_free)
     }
 
-    /// Returns the price and the payment address for a root, or `None` if it is free or not stored.
-    fn price_offer(&self, root: &Cid) -> Result<Option<ContentOffer>, PriceUnknown> {
-        if !self.may_require_payment() {
+    /// Returns the price and the payment address for a root, or `None` if it is not stored or the path is free.
+    fn price_offer(&self, root: &Cid, path: &[String]) -> Result<Option<ContentOffer>, PriceUnknown> {
+        let prices = self.node.trade.prices();
+        if !self.may_require_payment() || prices.is_free_at(root, path) {
             return Ok(None);
         }
-        let price = self.node.trade.prices().price_of(root).ok_or(PriceUnknown)?;
-        if price.is_free() {
-            return Ok(None);
-        }
+        let price = prices.price_of(root).ok_or(PriceUnknown)?;
         let Some(size) = self.deal_size(root) else {
             // A root with a price must not be fetched for free, for example from the backing store before it is restored.
             return if self.node.store.root_price(root).is_for_sale() { Err(PriceUnknown) } else { Ok(None) };

@@ -9,15 +9,15 @@
 //!    publisher only the lowest floor counts, as at that publisher.
 //!
 //! So only an explicit price makes sold data cheaper, whatever is published, and in whatever order. A root with a price is sold at
-//! that, and any other CID at the highest price of the blocks below it. The row of a root does not depend on its ref, so it is
-//! written before the root is visible, and outlasts an eviction or a repair.
+//! that, and any other CID at the highest price of the blocks below it. A path costs no more than its target. The row of a root does
+//! not depend on its ref, so it is written before the root is visible, and outlasts an eviction or a repair.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use pop_dag::{Audience, Cid};
+use pop_dag::{Audience, Cid, DagScope, Scope, Walk};
 use pop_units::PricePerByte;
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +56,13 @@ pub struct RootPrice {
 pub struct PriceHold<'a> {
     _publication: Option<RwLockReadGuard<'a, ()>>,
     _change: Option<RwLockWriteGuard<'a, ()>>,
+}
+
+/// The price of a root or block with all that it links to.
+struct DagPrice {
+    price: PricePerByte,
+    /// False if a missing block could have a higher one.
+    is_final: bool,
 }
 
 impl RootPrice {
@@ -221,19 +228,25 @@ impl Store {
         self.inner.change_price(to_v1(root), |_| RootPrice { own, ..RootPrice::default() })
     }
 
-    /// Durably records whether a CID is a pinned part of priced content. Call it before the pin, which would otherwise make it an
-    /// unpriced root. A part follows the prices of the roots that contain it, and keeps the one that it has now when they go.
+    /// Durably records that a CID is a pinned part, if it is one of priced content. Call it before the pin, which would otherwise make
+    /// it an unpriced root. A part follows the prices of the roots that contain it, and keeps the one that it has now when they go.
     ///
     /// # Errors
     /// An I/O error occurs.
-    pub fn set_pinned_part(&self, cid: &Cid, is_pinned: bool) -> Result<(), Error> {
-        if is_pinned && self.root_price(cid) != RootPrice::default() {
+    pub fn keep_price(&self, cid: &Cid) -> Result<(), Error> {
+        if self.root_price(cid) != RootPrice::default() {
             return Ok(());
         }
-        let price =
-            if is_pinned { self.price_of_block(cid, PricePerByte::FREE)? } else { PricePerByte::FREE };
-        let kept = Some(price).filter(|price| !price.is_free());
+        let kept = Some(self.price_of_block(cid, PricePerByte::FREE)?).filter(|price| !price.is_free());
         self.inner.change_price(to_v1(cid), |row| RootPrice { kept, ..row })
+    }
+
+    /// Durably removes the owner's price and the kept price of a root that was removed. Its floor stays.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn forget_price(&self, root: &Cid) -> Result<(), Error> {
+        self.inner.change_price(to_v1(root), |row| RootPrice { own: None, kept: None, ..row })
     }
 
     /// Returns the highest floor of a root, or of the copies that contain it as a pinned part. Blocks the thread.
@@ -391,18 +404,65 @@ impl Store {
         if !self.has_root_prices() {
             return Ok(default);
         }
+        Ok(self.price_dag(cid, default)?.price)
+    }
+
+    /// Like [`Self::price_of`], for the content at a path: the price of its target, if that is below the root's.
+    ///
+    /// # Errors
+    /// As [`Self::price_of`].
+    pub fn price_at(
+        &self,
+        root: &Cid,
+        path: &[String],
+        default: PricePerByte,
+    ) -> Result<PricePerByte, Error> {
+        let of_root = self.price_of(root, default)?;
+        if path.is_empty() || of_root.is_free() || !self.has_root_prices() {
+            return Ok(of_root);
+        }
+        Ok(self.price_target(root, path, default)?.map_or(of_root, |of_target| of_target.min(of_root)))
+    }
+
+    /// Returns the highest price of the target of a path, and of the data in the blocks that lead to it. Names are no data. Returns
+    /// `None` if the path does not exist, or a block is missing.
+    fn price_target(
+        &self,
+        root: &Cid,
+        path: &[String],
+        default: PricePerByte,
+    ) -> Result<Option<PricePerByte>, Error> {
+        let Ok(mut walk) = Walk::new(*root, &Scope::new(path.to_vec(), DagScope::Block)) else {
+            return Ok(None);
+        };
+        let mut highest = PricePerByte::FREE;
+        while let Some(cid) = walk.want().copied().filter(|_| walk.target().is_none()) {
+            let Some(data) = self.get(&cid)?.filter(|data| walk.on_block(data).is_ok()) else {
+                return Ok(None);
+            };
+            let has_inline_file = pop_dag::links(&cid, &data)
+                .is_ok_and(|links| links.iter().any(|link| pop_dag::identity_data(link).is_some()));
+            if has_inline_file || self.inner.has_data(&block_key(&cid)) {
+                highest = highest.max(self.price_of_block(&cid, default)?);
+            }
+        }
+        let target = walk.target().map(|target| self.price_dag(target, default)).transpose()?;
+        Ok(target.filter(|target| target.is_final).map(|target| target.price.max(highest)))
+    }
+
+    fn price_dag(&self, cid: &Cid, default: PricePerByte) -> Result<DagPrice, Error> {
         let inner = &self.inner;
         let cid = to_v1(cid);
         let row = inner.prices.row(&cid);
         let least = row.or(default);
         if row.own.is_some() {
-            return Ok(least);
+            return Ok(DagPrice { price: least, is_final: true });
         }
         {
             let mut index = inner.prices.index.lock();
             inner.update_price_index(&mut index)?;
             if let Some(price) = index.walked.get(&(cid, default)) {
-                return Ok(*price);
+                return Ok(DagPrice { price: *price, is_final: true });
             }
         }
         let reachable = ReachableBlocks::find(&[cid], &**inner)?;
@@ -422,7 +482,7 @@ impl Store {
             }
             index.walked.insert((cid, default), price);
         }
-        Ok(price)
+        Ok(DagPrice { price, is_final: reachable.is_complete() })
     }
 
     /// Returns the price of one block without those that it links to, on a node whose price is `default`. Blocks the thread only

@@ -111,7 +111,7 @@ fn a_pinned_part_follows_its_root_and_keeps_its_price_without_it() {
         let file = leaf(1, 10);
         let course = node(&[&file]);
         keep(&store, &[&course, &file], kept);
-        store.set_pinned_part(file.cid(), true).unwrap();
+        store.keep_price(file.cid()).unwrap();
         keep(&store, &[&file], Kept::Cached);
         store.set_pinned(file.cid(), true).unwrap();
         let is_copy = matches!(kept, Kept::Copy(_));

@@ -27,7 +27,12 @@ impl RootPrices {
     /// Returns the price of a root or block with all that it links to. `None` means that it is unknown, because the exchange rate
     /// is out of date or the store fails. Nothing must be sold or given away then. Blocks the thread.
     pub fn price_of(&self, root: &Cid) -> Option<PricePerByte> {
-        self.store.price_of(root, self.node_price()).ok().filter(|price| *price != UNKNOWN)
+        self.price_at(root, &[])
+    }
+
+    /// Like [`Self::price_of`], for the content at a path.
+    pub fn price_at(&self, root: &Cid, path: &[String]) -> Option<PricePerByte> {
+        self.store.price_at(root, path, self.node_price()).ok().filter(|price| *price != UNKNOWN)
     }
 
     /// Like [`Self::price_of`], for the floor of copies at other nodes. Nothing is known of a root that is gone with its row.
@@ -41,7 +46,12 @@ impl RootPrices {
 
     /// Returns whether everyone who may read a root or block gets it without paying. Blocks the thread.
     pub fn is_free(&self, root: &Cid) -> bool {
-        self.price_of(root).is_some_and(PricePerByte::is_free)
+        self.is_free_at(root, &[])
+    }
+
+    /// Like [`Self::is_free`], for the content at a path.
+    pub fn is_free_at(&self, root: &Cid, path: &[String]) -> bool {
+        self.price_at(root, path).is_some_and(PricePerByte::is_free)
     }
 
     /// Like [`Self::is_free`], but without the blocks that this one links to.

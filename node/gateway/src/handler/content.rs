@@ -229,8 +229,9 @@ async fn check_payment(state: &Arc<GatewayState>, request: &ContentRequest) -> R
     }
     let failed = || HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "cannot read the price of the content");
     let root = request.target.root;
+    let path = request.target.segments.clone();
     let content = Arc::clone(&state.content);
-    let offer = state.read_pool.run(move || content.price_offer(&root));
+    let offer = state.read_pool.run(move || content.price_offer(&root, &path));
     let unknown = |error: PriceUnknown| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
     let Some(offer) = offer.await.map_err(|_| failed())?.map_err(unknown)? else { return Ok(()) };
     let mut error = HttpError::new(StatusCode::PAYMENT_REQUIRED, "payment required");

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pop_dag::{Cid, Scope};
+use pop_dag::Scope;
 use pop_exchange::deal::PaymentSchedule;
 use pop_exchange::wire::access::AccessRequest;
 use pop_exchange::wire::limit;
@@ -76,7 +76,7 @@ pub(super) async fn admit(
             let offer = &signed.offer;
             let schedule = PaymentSchedule::new(offer.price, offer.interval, offer.interval_max);
             if offer.price.is_free() {
-                check_still_free(state, open.root).await?;
+                check_still_free(state, open).await?;
                 (schedule, None, offer.size, &state.free_deals)
             } else if open.payer.is_none() && state.payments.interledger.is_some() {
                 // A client that has never paid must not take the place of one that has.
@@ -126,10 +126,14 @@ fn check_offer(state: &ProviderState, signed: &SignedOffer, open: &DealRequest) 
     signed.verify().map_err(|e| DealAborted::new(RefusalCode::Offer, e))
 }
 
-/// Checks that a root has not got a price since a free offer for it was made.
-async fn check_still_free(state: &ProviderState, root: Cid) -> Result<()> {
+/// Checks that content has not got a price since a free offer for it was made.
+async fn check_still_free(state: &ProviderState, open: &DealRequest) -> Result<()> {
     let prices = state.prices();
-    if !state.shared.store.has_root_prices() || state.shared.pool.run(move || prices.is_free(&root)).await? {
+    let root = open.root;
+    let path = open.scope.path.clone();
+    if !state.shared.store.has_root_prices()
+        || state.shared.pool.run(move || prices.is_free_at(&root, &path)).await?
+    {
         return Ok(());
     }
     Err(DealAborted::new(RefusalCode::Offer, "the content has a price now"))

@@ -116,7 +116,7 @@ pub(crate) async fn make_offer(
             return None;
         }
         // Nothing is offered while the price is unknown.
-        Some((complete_size(&view, &root, &scope)?, prices.price_of(&root)?))
+        Some((complete_size(&view, &root, &scope)?, prices.price_at(&root, &scope.path)?))
     };
     let (size, price) = state.shared.pool.run(measure).await.ok().flatten()?;
     let payee = if price.is_free() {

@@ -53,7 +53,9 @@ async fn read_blocks(
     let view = shared.view_for(&peer, request.root)?;
     let read = shared.pool.run(move || {
         view.size(&request.root)?;
-        if view.store().is_unlisted(&request.root).ok()? || !prices.is_free(&request.root) {
+        if view.store().is_unlisted(&request.root).ok()?
+            || !prices.is_free_at(&request.root, &request.scope.path)
+        {
             return None;
         }
         read_response(&request, &view, |cid| view.size(cid))

@@ -355,3 +355,40 @@ fn a_follower_of_a_course_and_a_free_archive_with_a_common_file_gives_the_archiv
     let prices = roots.map(|root| follower.call(&["price", "show", &root]).unwrap()["price"].clone());
     assert_eq!(prices, ["0 FIL/GiB", PRICE]);
 }
+
+#[test]
+fn a_free_sample_is_free_by_its_path_in_the_course() {
+    let seller = Node::start(&FLAGS).unwrap();
+    fs::create_dir_all(seller.file("course/intro")).unwrap();
+    for (seed, (name, size)) in (0..).zip([("intro/small", 1000), ("intro/large", 2 << 20), ("lesson", 1000)])
+    {
+        fs::write(seller.file("course").join(name), random_bytes(size, seed)).unwrap();
+    }
+    let add = |path, price| {
+        string_field(&seller.call(&["add", path, "--price", price, "--cache-rf", "0"]).unwrap(), "root")
+            .unwrap()
+    };
+    let course = add("course", PRICE);
+    let sample = add("course/intro", "0");
+    let buyer = Node::join(&seller, &[]).unwrap();
+    let address = seller.address().unwrap();
+    let status = |path: &str| {
+        http::get(seller.gateway().unwrap(), &format!("/ipfs/{course}/{path}")).unwrap().head.status
+    };
+    for (path, is_free) in [
+        ("course/intro/small", true),
+        ("course/intro/large", true),
+        ("course/intro/", true),
+        ("course/lesson", false),
+        ("course/missing", false),
+        ("course/", false),
+        ("", false),
+    ] {
+        assert_eq!(status(path), if is_free { 200 } else { 402 }, "{path}");
+        let target = format!("{course}/{path}");
+        let got = buyer.call(&["get", &target, "--keep-only", "--peer", &address, "--max-price", "0"]);
+        assert_eq!(got.is_ok(), is_free, "{path}");
+    }
+    seller.call(&["rm", &sample]).unwrap();
+    assert_eq!(status("course/intro/small"), 402);
+}

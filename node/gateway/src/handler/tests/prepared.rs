@@ -55,7 +55,7 @@ impl Content for ChangingContent {
         self.has_price.load(Ordering::SeqCst)
     }
 
-    fn price_offer(&self, _: &Cid) -> Result<Option<ContentOffer>, PriceUnknown> {
+    fn price_offer(&self, _: &Cid, _: &[String]) -> Result<Option<ContentOffer>, PriceUnknown> {
         Err(PriceUnknown)
     }
 }

@@ -1,5 +1,7 @@
 //! The blocks that a file would have in the default chunks. It has these in a zone, and a denial usually names their root.
 
+use std::io::Read;
+
 use pop_dag::codec::pb;
 use pop_dag::unixfs::{self, ChunkingOptions, FileInput, FileReader};
 use pop_dag::{Block, BlockSink, BlockSource, Cid, Codec, SinkError};
@@ -24,8 +26,12 @@ pub fn to_default_chunks(blocks: &dyn BlockSource, file: &Cid, on_block: impl Fn
     if has_default_chunks(blocks, file) {
         return None;
     }
-    let mut reader = FileReader::open(file, blocks).ok()?;
-    let input = FileInput { reader: &mut reader, name: None, size: None };
+    read_in_default_chunks(&mut FileReader::open(file, blocks).ok()?, on_block)
+}
+
+/// Gives the default blocks of some bytes to a function, and returns their root, or `None` if reading fails. Blocks the thread.
+pub fn read_in_default_chunks(reader: &mut dyn Read, on_block: impl FnMut(Block)) -> Option<Cid> {
+    let input = FileInput { reader, name: None, size: None };
     let added =
         unixfs::add_content(input, &ChunkingOptions::default(), &mut EachBlock(on_block), &mut |_| {});
     Some(added.ok()?.cid)

@@ -85,7 +85,7 @@ mod withheld;
 #[cfg(test)]
 mod tests;
 
-pub use crate::default_chunks::{DEFAULT_CHUNK, to_default_chunks};
+pub use crate::default_chunks::{DEFAULT_CHUNK, read_in_default_chunks, to_default_chunks};
 pub use crate::denials::Denial;
 pub use crate::error::{Error, KeyValueError, OpenError, SpaceLimit};
 pub use crate::evict::{CacheUsage, HitStats, PolicyKind};

@@ -13,7 +13,7 @@ mod retriever;
 pub mod shared;
 mod source;
 pub mod staging;
-pub(crate) mod undenied;
+mod undenied;
 pub mod upstream;
 
 pub use self::error::{FailureKind, SourceFailure};
@@ -23,3 +23,4 @@ pub use self::request::{
 pub use self::retriever::{RetrievalJob, Retriever, SourceChoice};
 pub use self::source::attempt::Attempt;
 pub use self::source::{ContentSource, Provider, ProviderFinder, Retrieved, SourceKind};
+pub use self::undenied::RefusedEntry;

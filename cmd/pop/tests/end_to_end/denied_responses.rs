@@ -1,6 +1,7 @@
 //! A zone keeps no compressed response of a denied file, whoever has compressed it.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,13 +12,13 @@ use pop_testkit::{HttpServer, Node, Reply, http, random_bytes, wait_for};
 use crate::MIB;
 use crate::daemon::TIMEOUT;
 
-fn gzip(plain: &[u8]) -> Vec<u8> {
+pub(crate) fn gzip(plain: &[u8]) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(plain).unwrap();
     encoder.finish().unwrap()
 }
 
-fn cid_of(mut file: &[u8]) -> String {
+pub(crate) fn cid_of(mut file: &[u8]) -> String {
     let input = FileInput { reader: &mut file, name: None, size: None };
     add_content(input, &ChunkingOptions::default(), &mut MemoryBlocks::new(), &mut |_| {})
         .unwrap()
@@ -120,29 +121,31 @@ fn a_denied_file_is_no_hit_from_its_first_moment_until_the_denial_ends() {
     }
 }
 
-#[test]
-fn a_purged_body_is_no_longer_published() {
+/// Lets a shared zone store a compressed response, and returns the URL of its CID.
+fn share_compressed_body(node: &Node) -> String {
     let body = gzip(&random_bytes(150_000, 1));
     let url = format!("/ipfs/{}?format=raw", cid_of(&body));
     let headers = "Cache-Control: max-age=3600\r\nContent-Encoding: gzip\r\n";
     let origin =
         HttpServer::start(move |_| Reply { headers: headers.to_owned(), ..Reply::ok(body.clone()) }).unwrap();
-    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
     node.call(&["zone", "add", "a.test", "--origin", &origin.url(), "--share"]).unwrap();
-    let gateway = node.gateway().unwrap();
-    http::send_to_host(gateway, "a.test", "/a", "Accept-Encoding: gzip\r\n")
-        .unwrap()
-        .read_response()
-        .unwrap();
-    let wait_for_status = |status| {
-        wait_for("the status", TIMEOUT, || {
-            Ok((http::get(gateway, &url)?.head.status == status).then_some(()))
-        })
-        .unwrap();
-    };
-    wait_for_status(200);
+    let sent = http::send_to_host(node.gateway().unwrap(), "a.test", "/a", "Accept-Encoding: gzip\r\n");
+    sent.unwrap().read_response().unwrap();
+    url
+}
+
+fn wait_for_status(node: &Node, url: &str, status: u16) {
+    let has_status = || Ok((http::get(node.gateway()?, url)?.head.status == status).then_some(()));
+    wait_for("the status", TIMEOUT, has_status).unwrap();
+}
+
+#[test]
+fn a_purged_body_is_no_longer_published() {
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    let url = share_compressed_body(&node);
+    wait_for_status(&node, &url, 200);
     node.call(&["zone", "purge", "a.test", "/a"]).unwrap();
-    wait_for_status(404);
+    wait_for_status(&node, &url, 404);
 }
 
 #[test]
@@ -199,19 +202,40 @@ fn a_site_serves_no_deployed_compression_of_a_denied_file() {
 
 #[test]
 fn a_compressed_body_is_published_once_it_has_passed_the_list() {
-    let body = gzip(&random_bytes(150_000, 1));
-    let url = format!("/ipfs/{}?format=raw", cid_of(&body));
-    let headers = "Cache-Control: max-age=3600\r\nContent-Encoding: gzip\r\n";
-    let origin =
-        HttpServer::start(move |_| Reply { headers: headers.to_owned(), ..Reply::ok(body.clone()) }).unwrap();
     let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
     node.call(&["deny", &cid_of(b"another file")]).unwrap();
-    node.call(&["zone", "add", "a.test", "--origin", &origin.url(), "--share"]).unwrap();
-    let gateway = node.gateway().unwrap();
-    http::send_to_host(gateway, "a.test", "/a", "Accept-Encoding: gzip\r\n")
-        .unwrap()
-        .read_response()
-        .unwrap();
-    wait_for("the publication", TIMEOUT, || Ok((http::get(gateway, &url)?.head.status == 200).then_some(())))
-        .unwrap();
+    wait_for_status(&node, &share_compressed_body(&node), 200);
+}
+
+#[test]
+fn a_client_that_joins_a_denied_response_on_its_way_gets_no_hit() {
+    let plain = random_bytes(50_000, 1);
+    let body = gzip(&plain);
+    let origin = TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["deny", &cid_of(&plain)]).unwrap();
+    let url = format!("http://{}", origin.local_addr().unwrap());
+    let (first, last) = body.split_at(body.len() - 10);
+    let head =
+        "HTTP/1.1 200 OK\r\nCache-Control: max-age=3600\r\nContent-Encoding: gzip\r\nConnection: close";
+    let begin = [format!("{head}\r\nContent-Length: {}\r\n\r\n", body.len()).as_bytes(), first].concat();
+    let answer = std::thread::spawn(move || {
+        let asks_for_file = |stream: &_| {
+            BufReader::new(stream).lines().next().is_some_and(|line| line.unwrap().contains("/file"))
+        };
+        let mut stream = origin.incoming().flatten().find(asks_for_file).unwrap();
+        stream.write_all(&begin).unwrap();
+        stream
+    });
+    node.call(&["zone", "add", "a.test", "--origin", &url]).unwrap();
+    let begin_get = || {
+        let sent =
+            http::send_to_host(node.gateway().unwrap(), "a.test", "/file", "Accept-Encoding: gzip\r\n");
+        let mut connection = sent.unwrap();
+        let head = http::ResponseHead::parse(&connection.read_first_bytes().unwrap()).unwrap().0;
+        (head.header("cache-status").unwrap().to_owned(), connection)
+    };
+    let [(own, _first), (joined, _second)] = [(); 2].map(|()| begin_get());
+    assert!(own.contains("fwd=uri-miss") && joined.contains("collapsed"), "{own}, {joined}");
+    answer.join().unwrap().write_all(last).unwrap();
 }

@@ -188,6 +188,11 @@ impl DenialPlan {
         Ok(shared)
     }
 
+    /// Notes a root that lacks the content, although it may have none of its blocks.
+    pub fn add_root(&mut self, root: Cid) {
+        self.roots.push(root);
+    }
+
     /// Leaves shared blocks out, so that the other content stays whole.
     pub fn keep(&mut self, shared: &SharedBlocks) {
         self.blocks.retain(|key| !shared.blocks.contains(key));

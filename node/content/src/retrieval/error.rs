@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, store_cause};
+use pop_dag::Cid;
 use pop_rpc::{CONTINUE_HINT, ErrorCode, EventCause};
 use pop_task::PoolClosed;
 use pop_upstream::UpstreamError;
@@ -22,6 +23,8 @@ pub struct SourceFailure {
     cause: Option<EventCause>,
     /// The reason for an HTTP response with status 404, if it is shorter than the message.
     tried: Option<String>,
+    /// The entry of the deny list, if the store has refused a block for it.
+    denial: Option<Box<Cid>>,
 }
 
 /// What a failure of a source means for the retrieval.
@@ -60,7 +63,7 @@ impl SourceFailure {
 
     /// Creates an error with this code, message and hint for callers of the control API.
     pub fn new(kind: FailureKind, error: impl Into<ApiError>) -> Self {
-        Self { kind, api: error.into(), http: None, cause: None, tried: None }
+        Self { kind, api: error.into(), http: None, cause: None, tried: None, denial: None }
     }
 
     /// Sets the error for HTTP requests.
@@ -84,6 +87,11 @@ impl SourceFailure {
     /// Returns the cause for clients of the control API, if the source names one.
     pub const fn event_cause(&self) -> Option<EventCause> {
         self.cause
+    }
+
+    /// Returns the entry of the deny list, if the store has refused a block for it.
+    pub fn denial(&self) -> Option<Cid> {
+        self.denial.as_deref().copied()
     }
 
     fn tried(&self) -> &str {
@@ -153,7 +161,7 @@ impl From<SourceFailure> for RetrievalError {
 impl From<pop_store::Error> for SourceFailure {
     fn from(error: pop_store::Error) -> Self {
         let cause = store_cause(&error);
-        Self::new(FailureKind::Final, error).with_cause(cause)
+        Self { denial: denial_of(&error), ..Self::new(FailureKind::Final, error).with_cause(cause) }
     }
 }
 
@@ -168,6 +176,10 @@ impl From<UpstreamError> for SourceFailure {
         let cause = match &error {
             UpstreamError::Write(error) => error.0.downcast_ref().map(store_cause),
             UpstreamError::TooLarge { .. } => Some(EventCause::Capacity),
+            _ => None,
+        };
+        let denial = match &error {
+            UpstreamError::Write(error) => error.0.downcast_ref().and_then(denial_of),
             _ => None,
         };
         let api = match error {
@@ -186,8 +198,12 @@ impl From<UpstreamError> for SourceFailure {
             UpstreamError::Stopped => ApiError::of(ErrorCode::Interrupted, &error),
             _ => ApiError::of(ErrorCode::Internal, &error),
         };
-        Self { cause, ..Self::new(FailureKind::Final, api) }
+        Self { cause, denial, ..Self::new(FailureKind::Final, api) }
     }
+}
+
+fn denial_of(error: &pop_store::Error) -> Option<Box<Cid>> {
+    if let pop_store::Error::Denied { cid } = error { Some(Box::new(*cid)) } else { None }
 }
 
 #[cfg(test)]

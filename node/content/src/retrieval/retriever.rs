@@ -70,6 +70,7 @@ pub struct RetrievalJob {
 }
 
 /// The sources that a retrieval may use. Private content comes only from the peers that its request names.
+#[derive(Clone)]
 pub enum SourceChoice {
     /// All sources.
     All,

@@ -1,15 +1,22 @@
 //! The search for the compressed variants of denied files, which have CIDs of their own.
 
-use std::collections::{HashMap, HashSet};
-use std::io::{self, BufReader, Read};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::io::Read;
 
 use pop_api_error::Result;
-use pop_dag::unixfs::FileReader;
+use pop_content::retrieval::RefusedEntry;
+use pop_dag::unixfs::{Entry, FileReader};
 use pop_dag::{BlockSource, Cid, unixfs};
 use pop_server::{Encoding, VariantSearch};
+use pop_store::{DenialPlan, Store, read_in_default_chunks};
+use pop_units::ByteCount;
 use pop_web_rules::ContentLists;
 
+use crate::records::history::Bundle;
 use crate::sites::Sites;
+
+/// The number of bytes of a deployed copy that are decoded even if its file seems smaller. A directory need not know the size.
+const LEAST_DECODED: ByteCount = ByteCount::MIB.saturating_mul(64);
 
 /// A directory of a version, and the directory with its variants.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -32,20 +39,30 @@ struct VersionSearch {
 struct DeployedCopy {
     copy: Cid,
     encoding: Encoding,
-    file: Cid,
+    /// The size of that file with its nodes.
+    file_size: ByteCount,
 }
 
 impl DeployedCopy {
-    /// Returns whether it decodes to its file. Blocks the thread.
-    fn is_genuine(&self, blocks: &dyn BlockSource) -> bool {
-        let [Ok(copy), Ok(file)] = [&self.copy, &self.file].map(|cid| FileReader::open(cid, blocks)) else {
-            return false;
-        };
-        let decoded = BufReader::new(self.encoding.decoder(copy));
-        decoded
-            .bytes()
-            .map(io::Result::ok)
-            .eq(BufReader::new(file).bytes().map_while(io::Result::ok).map(Some))
+    /// Returns the CID of the bytes that it decodes to. The node may never have had these. Blocks the thread.
+    fn decoded_cid(&self, blocks: &dyn BlockSource) -> Option<Cid> {
+        let decoded = self.encoding.decoder(FileReader::open(&self.copy, blocks).ok()?);
+        read_in_default_chunks(&mut decoded.take(self.file_size.max(LEAST_DECODED).get() + 1), drop)
+    }
+}
+
+impl DirectoryPair {
+    /// Returns the top directories of a version, unless it is encrypted and so has no variants.
+    fn of(bundle: Bundle) -> Option<Self> {
+        bundle.key.is_none().then_some(Self { files: bundle.root.0, variants: bundle.variants.0 })
+    }
+
+    /// Returns the compressed variants of some files, also deployed ones. Blocks the thread.
+    fn find_variants(self, store: &Store, is_wanted: &dyn Fn(&Cid) -> bool) -> Vec<Cid> {
+        let mut search = VersionSearch::new(self);
+        search.resume(store, is_wanted);
+        search.deployed.retain(|deployed| deployed.decoded_cid(store).is_some_and(|cid| is_wanted(&cid)));
+        search.found.into_keys().chain(search.deployed.iter().map(|deployed| deployed.copy)).collect()
     }
 }
 
@@ -77,22 +94,24 @@ impl VersionSearch {
         is_denied: &dyn Fn(&Cid) -> bool,
     ) -> Result<Vec<DirectoryPair>> {
         let variants = unixfs::list(&pair.variants, blocks)?;
-        let files: HashMap<String, Cid> =
-            unixfs::list(&pair.files, blocks)?.into_iter().map(|entry| (entry.name, entry.cid)).collect();
+        let files = unixfs::list(&pair.files, blocks)?;
+        let files: HashMap<&str, &Entry> = files.iter().map(|entry| (&*entry.name, entry)).collect();
         let mut below = Vec::new();
         for variant in variants {
-            let own = files.get(&variant.name);
-            if let Some(&own) = own.filter(|own| **own != variant.cid) {
+            let own = files.get(&*variant.name).map(|own| own.cid);
+            if let Some(own) = own.filter(|own| *own != variant.cid) {
                 below.push(DirectoryPair { files: own, variants: variant.cid });
                 continue;
             }
             for encoding in [Encoding::Brotli, Encoding::Gzip] {
                 let file = variant.name.strip_suffix(encoding.ending()).and_then(|name| files.get(name));
-                match file.copied().filter(is_denied) {
-                    Some(file) if own.is_some() => {
-                        self.deployed.push(DeployedCopy { copy: variant.cid, encoding, file })
-                    }
-                    Some(file) => _ = self.found.insert(variant.cid, file),
+                match file.filter(|file| is_denied(&file.cid)) {
+                    Some(file) if own.is_some() => self.deployed.push(DeployedCopy {
+                        copy: variant.cid,
+                        encoding,
+                        file_size: file.tsize,
+                    }),
+                    Some(file) => _ = self.found.insert(variant.cid, file.cid),
                     None => {}
                 }
             }
@@ -104,14 +123,8 @@ impl VersionSearch {
 impl Sites {
     /// Returns the compressed variants that the stored versions of all sites have of some files, also deployed ones. Blocks the thread.
     pub fn find_variants(&self, is_wanted: &dyn Fn(&Cid) -> bool) -> Vec<Cid> {
-        let search = |top| {
-            let mut search = VersionSearch::new(top);
-            let store = &self.0.parts.store;
-            search.resume(store, is_wanted);
-            let genuine = search.deployed.into_iter().filter(|deployed| deployed.is_genuine(store));
-            search.found.into_keys().chain(genuine.map(|deployed| deployed.copy))
-        };
-        plain_versions(self).into_iter().flat_map(search).collect()
+        let tops = plain_versions(self).into_iter();
+        tops.flat_map(|top| top.find_variants(&self.0.parts.store, is_wanted)).collect()
     }
 
     /// Returns the search for the lists of one gateway. It reads each version once for each version of the lists.
@@ -145,9 +158,26 @@ impl Sites {
     }
 }
 
-/// Returns the top directories of the pinned versions of all sites and previews. Encrypted files have no variants.
+/// Denies the variants that have arrived with a version whose own files were refused, and records that it is partial. Blocks that
+/// other files have too stay. Blocks the thread.
+pub(crate) fn extend_denials(store: &Store, version: Bundle, refused: &[RefusedEntry]) -> Result<()> {
+    for denial in BTreeSet::from_iter(refused.iter().map(|entry| entry.denial)) {
+        let files: HashSet<Cid> =
+            refused.iter().filter(|entry| entry.denial == denial).map(|entry| entry.cid).collect();
+        let mut plan = DenialPlan::new(denial, vec![store.clone()])?;
+        let is_wanted = |file: &Cid| files.contains(file) || plan.contains(file);
+        let variants = DirectoryPair::of(version).map(|top| top.find_variants(store, &is_wanted));
+        variants.into_iter().flatten().try_for_each(|variant| plan.add(variant))?;
+        let shared = plan.search_refs()?;
+        plan.keep(&shared);
+        plan.add_root(version.cid.0);
+        store.deny(&plan, pop_task::unix_seconds())?;
+    }
+    Ok(store.finish_denials()?)
+}
+
+/// Returns the top directories of the pinned versions of all sites and previews.
 fn plain_versions(sites: &Sites) -> HashSet<DirectoryPair> {
     let bundles = sites.names().into_iter().flat_map(|site| sites.load(&site).kept());
-    let plain = bundles.filter(|bundle| bundle.key.is_none());
-    plain.map(|bundle| DirectoryPair { files: bundle.root.0, variants: bundle.variants.0 }).collect()
+    bundles.filter_map(DirectoryPair::of).collect()
 }

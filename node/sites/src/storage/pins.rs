@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use pop_api_error::{ApiError, Result};
 use pop_cluster::hosts::ENTRY_FOLDER;
 use pop_cluster::records::{ClusterRecords, Stamp};
-use pop_content::retrieval::{ContentSource, FetchRequest, RetrievalJob, SourceChoice, SourceFailure};
+use pop_content::retrieval::{ContentSource, SourceChoice, SourceFailure};
 use pop_content::site::{PINS, VARIANTS};
 use pop_content::{abort_retrievals, delete_root};
 use pop_dag::Cid;
@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::records::history::Bundle;
 use crate::records::keys::{FOLDER, REMOVALS, REMOVED_FILES, folder, name_in, site_of};
 use crate::sites::Sites;
+use crate::storage::denied_variants::extend_denials;
 use crate::storage::removed_bytes::withhold_removed_files;
 
 /// The value in [`PINS`] for a bundle that was given up to make room, and that is not fetched again unless it is needed.
@@ -176,9 +177,9 @@ impl Sites {
     }
 
     /// Like [`Self::pin`], with the cause of a failure.
-    pub(crate) async fn try_pin(&self, site: &str, bundle: Bundle) -> Result<(), PinFailure> {
-        let size = bundle.size;
-        let bundle = bundle.cid.0;
+    pub(crate) async fn try_pin(&self, site: &str, version: Bundle) -> Result<(), PinFailure> {
+        let size = version.size;
+        let bundle = version.cid.0;
         let key = format!("{site}/{bundle}");
         let prepare = move |store: &Store| {
             let (guard, state) = (store.protect(&bundle), store.state());
@@ -212,8 +213,11 @@ impl Sites {
                 )
                 .into());
             }
-            let request = FetchRequest::whole_root(bundle, FETCH_TIMEOUT);
-            parts.retriever.retrieve(RetrievalJob::new(request, SourceChoice::Only(sources))).await?;
+            let choice = SourceChoice::Only(sources);
+            let refused = parts.retriever.retrieve_undenied(bundle, &choice, FETCH_TIMEOUT).await?;
+            if !refused.is_empty() {
+                self.with_store(move |store| extend_denials(store, version, &refused)).await?;
+            }
         }
         if !stored.is_some_and(|found| found.pinned) {
             self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await?;

@@ -116,6 +116,19 @@ impl Cache {
             .is_none_or(|body| self.denials.results.get(&body) == Some(false))
     }
 
+    /// Returns whether a body has yet to pass the list. Until then it is only a response on its way, which other clients may join.
+    pub(super) fn is_unchecked(&self, entry: &Entry) -> bool {
+        let parts = &entry.parts;
+        // In the order of the states, so that a body that moves on meanwhile is seen in one of them.
+        let is_arriving = || parts.state.lock().is_arriving();
+        let has_passed = |(body, _)| self.denials.results.get(&body) == Some(false);
+        self.store.has_denials()
+            && (is_arriving()
+                || parts.awaits_commit()
+                || parts.is_dropped.load(Ordering::Relaxed)
+                || !self.body_to_check(entry).is_none_or(has_passed))
+    }
+
     /// Returns whether a body may be a denied file in compressed form. [`Self::drop_if_denied`] then publishes it.
     pub(super) fn defer_publication(&self, entry: &Entry) -> bool {
         let is_deferred =

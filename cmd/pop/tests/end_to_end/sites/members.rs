@@ -6,9 +6,10 @@ use pop_testkit::{Node, random_bytes, wait_for};
 use serde_json::json;
 
 use super::durability::{connect, start_cluster};
-use super::{GATEWAY, SITE, build, deploy, get, request, served, wait_for_switch};
+use super::{GATEWAY, SITE, build, deploy, get, request, served, wait_for_pins, wait_for_switch};
 use crate::MIB;
 use crate::daemon::TIMEOUT;
+use crate::denied_responses::{cid_of, gzip};
 use crate::members::{join, wait_for_members};
 
 #[test]
@@ -126,4 +127,44 @@ fn a_member_that_stops_serves_each_new_version_when_its_deploy_returns() {
         assert_eq!(request(gateway, "GET / HTTP/1.1", b"").text(), version.to_string());
     }
     members[1].kill();
+}
+
+#[test]
+fn a_member_takes_each_new_version_without_the_files_that_it_has_denied() {
+    let server = Node::start(&GATEWAY).unwrap();
+    let mut home = join(&server, "home", &GATEWAY);
+    let [had, unseen] = ["had", "unseen"].map(|word| word.repeat(1000));
+    let deploy_with = |version| {
+        build(&server, version, &[("docs/had.txt", &had), ("docs/other.txt", "other")]);
+        if version > 1 {
+            fs::write(server.file("dist/unseen.txt"), &unseen).unwrap();
+            fs::write(server.file("dist/unseen.txt.gz"), gzip(unseen.as_bytes())).unwrap();
+        }
+        server.call(&["site", "deploy", SITE, "dist"]).unwrap()
+    };
+    deploy_with(1);
+    wait_for_pins(&home, 1);
+    for file in [&had, &unseen] {
+        home.call(&["deny", &cid_of(file.as_bytes())]).unwrap();
+    }
+    let check = |home: &Node| {
+        for coding in ["identity", "gzip", "br"] {
+            let status = |path| {
+                let head = format!("GET {path} HTTP/1.1\r\nAccept-Encoding: {coding}");
+                request(home.gateway().unwrap(), &head, b"").head.status
+            };
+            let paths = ["/docs/had.txt", "/unseen.txt", "/unseen.txt.gz", "/docs/other.txt"];
+            assert_eq!(paths.map(status), [410, 410, 410, 200], "{coding}");
+        }
+    };
+    for version in [2, 3] {
+        assert_eq!(deploy_with(version)["confirmed"].as_array().unwrap().len(), 1);
+        wait_for_switch(&home, version);
+        check(&home);
+    }
+    drop(server);
+    home.stop().unwrap();
+    home.start_daemon().unwrap();
+    wait_for_switch(&home, 3);
+    check(&home);
 }

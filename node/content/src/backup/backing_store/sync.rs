@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::private::PrivateContent;
-use crate::retrieval::undenied::restore_undenied;
 use crate::retrieval::{FailureKind, FetchRequest, RetrievalJob, Retriever, SourceChoice, SourceFailure};
 use futures::{FutureExt, StreamExt, stream};
 use pop_api_error::ApiError;
@@ -428,7 +427,7 @@ impl BackedContent {
                 return Ok(());
             }
         }
-        restore_undenied(retriever, root, RESTORE_TIMEOUT).await
+        retriever.retrieve_undenied(root, &SourceChoice::BackingStore, RESTORE_TIMEOUT).await.map(drop)
     }
 
     /// Uploads a root, encrypted unless it [may be plain](has_plain_copy), and adds that copy to the list.

@@ -173,10 +173,10 @@ impl ClientLimits {
             let checked = rate.check(client_network(client), now);
             checked.map_err(|retry_after| self.count_rejection(RejectReason::Rate, retry_after))?;
         }
-        let mut acquired = self.requests.try_acquire(client_network(client));
+        let mut acquired = self.requests.try_acquire_fairly(client_network(client));
         if matches!(acquired, Err(LimitReached::Total)) {
             self.open.release_slow_downloads(now);
-            acquired = self.requests.try_acquire(client_network(client));
+            acquired = self.requests.try_acquire_fairly(client_network(client));
         }
         let permit = acquired.map_err(|limit| match limit {
             LimitReached::Total => self.count_rejection(RejectReason::Requests, RETRY_AFTER),

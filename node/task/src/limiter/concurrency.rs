@@ -61,6 +61,23 @@ impl<K: Eq + Hash + Clone> KeyedLimiter<K> {
         Ok(permit)
     }
 
+    /// Like [`Self::try_acquire`], but the last eighth of the permits is only for keys that hold less than half of the average. So many
+    /// busy keys together cannot block the others either.
+    ///
+    /// # Errors
+    /// A limit is reached.
+    pub fn try_acquire_fairly(self: &Arc<Self>, key: K) -> Result<Permit<K>, LimitReached> {
+        let permit = self.try_acquire(key)?;
+        let total = self.total.load(Ordering::Relaxed);
+        if let Some(key) = permit.key.as_ref().filter(|_| total > self.max_total - self.max_total / 8) {
+            let earlier = self.keys.shard(key).get(key).map_or(0, |held| held.saturating_sub(1));
+            if earlier.saturating_mul(2 * self.keys.len()) >= total {
+                return Err(LimitReached::Total);
+            }
+        }
+        Ok(permit)
+    }
+
     /// Returns whether the total limit is reached. That is only for the crates of this workspace.
     #[doc(hidden)]
     #[must_use]
@@ -107,6 +124,17 @@ impl<K: Eq + Hash> Drop for Permit<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_busy_keys_leave_an_eighth_to_the_others() {
+        for busy in [4, 50, 250] {
+            let limiter = KeyedLimiter::new(2048, 512);
+            let acquire = |key| limiter.try_acquire_fairly(key).ok();
+            let held = Vec::from_iter((0..10_000).filter_map(|turn| acquire(turn % busy)));
+            let others = Vec::from_iter((0..300).filter_map(|turn| acquire(1000 + turn / 2)));
+            assert_eq!([held.len(), others.len()], [1792, 256], "{busy}");
+        }
+    }
 
     #[test]
     fn one_key_cannot_take_every_permit() {

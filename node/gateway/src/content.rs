@@ -97,6 +97,11 @@ pub trait Content: Send + Sync + 'static {
         true
     }
 
+    /// Returns whether the store refuses any block. Must not block.
+    fn has_denials(&self) -> bool {
+        false
+    }
+
     /// Returns whether the store refuses a block, so that no retrieval can bring it. Must not block.
     fn is_denied(&self, _block: &Cid) -> bool {
         false

@@ -211,6 +211,10 @@ impl Content for NodeContent {
         !self.node.price.is_free() || self.has_root_prices()
     }
 
+    fn has_denials(&self) -> bool {
+        self.node.store.has_denials()
+    }
+
     fn is_denied(&self, block: &Cid) -> bool {
         self.node.store.check_not_denied(block).is_err()
     }

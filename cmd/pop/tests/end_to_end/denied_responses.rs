@@ -197,7 +197,10 @@ fn a_site_serves_no_deployed_compression_of_a_denied_file() {
     for name in ["a.txt", "b.txt"] {
         node.call(&["deny", &format!("{root}/{name}")]).unwrap();
     }
-    assert_eq!(["/a.txt", "/a.txt.gz", "/b.txt", "/b.txt.gz"].map(status), [410, 410, 410, 200]);
+    assert_eq!(["/a.txt", "/a.txt.gz", "/b.txt", "/b.txt.gz"].map(status), [410; 4]);
+    let is_stored =
+        |name| node.call(&["get", &format!("{root}/{name}"), "--keep-only", "--timeout", "1s"]).is_ok();
+    assert_eq!(["a.txt.gz", "b.txt.gz"].map(is_stored), [false, true]);
 }
 
 #[test]

@@ -9,7 +9,8 @@ use pop_server::dictionary::{self, SIZES};
 use pop_store::Store;
 use pop_web_rules::SiteHeaders;
 
-use super::updates::{is_directory, read_file, read_rules, url};
+use super::updates::{read_file, read_rules, url};
+use crate::files::stored_files::is_directory;
 use crate::sites::Sites;
 
 /// The comparison of stored versions with new files.

@@ -8,7 +8,7 @@ use http::HeaderMap;
 use pop_api_error::Result;
 use pop_dag::Cid;
 use pop_dag::hash::sha256;
-use pop_dag::unixfs::{self, Entry, EntryKind};
+use pop_dag::unixfs::{self, Entry};
 use pop_rpc::SiteUpdate;
 use pop_server::Encoding;
 use pop_server::dictionary::{self, Differences, DirectoryOffers, EncodedFile, SIZES};
@@ -17,6 +17,7 @@ use pop_units::ByteCount;
 use pop_web_rules::{RedirectRule, RulePath, RuleRequest, SiteHeaders, SiteRedirects, encode_path};
 use tokio::task::JoinHandle;
 
+use crate::files::stored_files::is_directory;
 use crate::records::history::Bundle;
 use crate::sites::Sites;
 
@@ -201,11 +202,6 @@ impl Comparison<'_> {
         !(before.hides(&old) || now.hides(&old) || now.says_gone(&old) || now.hides(&new))
             && urls.iter().zip(&self.rules).all(is_offered)
     }
-}
-
-pub(super) fn is_directory(store: &Store, cid: &Cid) -> bool {
-    !pop_dag::is_leaf(cid)
-        && unixfs::resolve(cid, &[], store).is_ok_and(|found| found.kind == EntryKind::Directory)
 }
 
 pub(super) fn url(directory: &[String], file: &Entry) -> String {

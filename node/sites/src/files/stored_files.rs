@@ -95,3 +95,9 @@ fn read(blocks: &dyn BlockSource, entry: &Entry) -> Result<Content> {
         EntryKind::Value => Content::Value,
     })
 }
+
+/// Returns whether a CID is that of a stored directory. Blocks the thread.
+pub(crate) fn is_directory(blocks: &dyn BlockSource, cid: &Cid) -> bool {
+    !pop_dag::is_leaf(cid)
+        && unixfs::resolve(cid, &[], blocks).is_ok_and(|found| found.kind == EntryKind::Directory)
+}

@@ -3,15 +3,17 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io::Read;
 
-use pop_api_error::Result;
+use pop_api_error::{ApiError, Result};
 use pop_content::retrieval::RefusedEntry;
 use pop_dag::unixfs::{Entry, FileReader};
 use pop_dag::{BlockSource, Cid, unixfs};
+use pop_rpc::ErrorCode;
 use pop_server::{Encoding, VariantSearch};
 use pop_store::{DenialPlan, Store, read_in_default_chunks};
 use pop_units::ByteCount;
-use pop_web_rules::ContentLists;
+use pop_web_rules::{ContentLists, RedirectRule, SiteHeaders};
 
+use crate::files::stored_files::is_directory;
 use crate::records::history::Bundle;
 use crate::sites::Sites;
 
@@ -100,7 +102,12 @@ impl VersionSearch {
         for variant in variants {
             let own = files.get(&*variant.name).map(|own| own.cid);
             if let Some(own) = own.filter(|own| *own != variant.cid) {
-                below.push(DirectoryPair { files: own, variants: variant.cid });
+                let is_refused = is_denied(&own) && !blocks.has(&own)? && is_directory(blocks, &variant.cid);
+                if is_refused {
+                    self.found.insert(variant.cid, own);
+                } else {
+                    below.push(DirectoryPair { files: own, variants: variant.cid });
+                }
                 continue;
             }
             for encoding in [Encoding::Brotli, Encoding::Gzip] {
@@ -160,6 +167,9 @@ impl Sites {
 
 /// Denies the variants that have arrived with a version whose own files were refused, and records that it is partial. Blocks that
 /// other files have too stay. Blocks the thread.
+///
+/// # Errors
+/// The rules of the version were refused, without which it must not be served. Or the store fails.
 pub(crate) fn extend_denials(store: &Store, version: Bundle, refused: &[RefusedEntry]) -> Result<()> {
     for denial in BTreeSet::from_iter(refused.iter().map(|entry| entry.denial)) {
         let files: HashSet<Cid> =
@@ -173,7 +183,17 @@ pub(crate) fn extend_denials(store: &Store, version: Bundle, refused: &[RefusedE
         plan.add_root(version.cid.0);
         store.deny(&plan, pop_task::unix_seconds())?;
     }
-    Ok(store.finish_denials()?)
+    store.finish_denials()?;
+    for name in [SiteHeaders::FILE_NAME, RedirectRule::FILE_NAME] {
+        let rules = unixfs::lookup(&version.root.0, name, store).ok().flatten().map(|entry| entry.cid);
+        if let Some(entry) = refused.iter().find(|entry| Some(entry.cid) == rules) {
+            let message =
+                format!("its file {name} is denied at this node, and a site is not served without its rules");
+            let hint = format!("deploy another file, or run `pop deny rm {}`", entry.denial);
+            return Err(ApiError::new(ErrorCode::Refused, message).with_hint(hint));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the top directories of the pinned versions of all sites and previews.

@@ -168,3 +168,41 @@ fn a_member_takes_each_new_version_without_the_files_that_it_has_denied() {
     wait_for_switch(&home, 3);
     check(&home);
 }
+
+#[test]
+fn a_member_without_room_serves_no_compressed_copy_of_a_denied_file() {
+    let server = Node::start(&GATEWAY).unwrap();
+    let home = join(&server, "home", &[&GATEWAY[..], &["--capacity", "16MiB"]].concat());
+    let text = "denied".repeat(1000);
+    home.call(&["deny", &cid_of(text.as_bytes())]).unwrap();
+    build(&server, 1, &[("a.txt", &text)]);
+    fs::write(server.file("dist/a.txt.gz"), gzip(text.as_bytes())).unwrap();
+    fs::write(server.file("dist/film.bin"), random_bytes(17 * MIB, 1)).unwrap();
+    server.call(&["site", "deploy", SITE, "dist"]).unwrap();
+    wait_for("the site", TIMEOUT, || Ok((get(&home, "/").head.status == 200).then_some(()))).unwrap();
+    assert_eq!(["/a.txt.gz", "/a.txt"].map(|path| get(&home, path).head.status), [410; 2]);
+}
+
+#[test]
+fn a_member_keeps_no_variant_of_a_denied_directory_and_takes_no_version_without_its_rules() {
+    let server = Node::start(&GATEWAY).unwrap();
+    let home = join(&server, "home", &GATEWAY);
+    let text = "denied".repeat(1000);
+    let rules = "/*\n  X-Frame-Options: DENY\n";
+    build(&server, 1, &[("private/a.txt", &text)]);
+    let added = server.call(&["add", "dist/private", "--cache-rf", "0"]).unwrap();
+    for cid in [added["entries"][0]["cid"].as_str().unwrap(), &cid_of(rules.as_bytes())] {
+        home.call(&["deny", cid]).unwrap();
+    }
+    server.call(&["site", "deploy", SITE, "dist"]).unwrap();
+    wait_for_pins(&home, 1);
+    let variant = format!("{}/.pop-variants/private/a.txt.gz", super::pinned(&home)[0]);
+    let has_variant = |node: &Node| node.call(&["get", &variant, "--keep-only", "--timeout", "1s"]).is_ok();
+    assert_eq!([&server, &home].map(has_variant), [true, false]);
+
+    build(&server, 2, &[("private/a.txt", &text), ("_headers", rules)]);
+    server.call(&["site", "deploy", SITE, "dist"]).unwrap();
+    let findings = || home.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string();
+    wait_for("finding", TIMEOUT, || Ok(findings().contains("_headers is denied").then_some(()))).unwrap();
+    assert_eq!(served(&home), 1);
+}

@@ -8,7 +8,7 @@ use http::StatusCode;
 use pop_dag::walk::ByteRange;
 use pop_dag::{Buf, Cid, DagScope};
 use pop_server::hosts::{ServedSite, SiteVersion};
-use pop_server::{HiddenPaths, HttpError, headers};
+use pop_server::{Encoding, HiddenPaths, HttpError, headers};
 use pop_units::ByteCount;
 use pop_web_rules::{
     BodyKey, NEVER_SERVED, RedirectRule, RetrievalRequest, RuleRequest, SiteHeaders, SiteRedirects,
@@ -123,7 +123,22 @@ impl<'a> SiteFiles<'a> {
         self.state.lists.check_block(&file.resolved.cid, &[])?;
         // A compressed copy would be sent without reading any of its blocks.
         file.reader.check_not_denied(&file.resolved.cid)?;
+        if self.state.content.has_denials() {
+            Box::pin(self.check_plain_not_denied(&file)).await?;
+        }
         Ok(Some(file))
+    }
+
+    /// Fails if a file is named as the compressed copy of a denied one. A member serves a version before it has read its copies.
+    async fn check_plain_not_denied(&self, copy: &SiteFile) -> Result<(), HttpError> {
+        let Some((name, folder)) = copy.path.split_last() else { return Ok(()) };
+        let plain = [Encoding::Brotli, Encoding::Gzip].iter().find_map(|one| name.strip_suffix(one.ending()));
+        let Some(plain) = plain else { return Ok(()) };
+        match self.find_any(copy.root, [folder, &[plain.to_owned()]].concat()).await {
+            Ok(Some(plain)) => plain.reader.check_not_denied(&plain.resolved.cid),
+            Err(error) if error.status == StatusCode::GONE => Err(error),
+            Ok(None) | Err(_) => Ok(()),
+        }
     }
 
     /// Finds the file for a URL path: the index page if the path ends in a slash, else the file with its name or with `.html`

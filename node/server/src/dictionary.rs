@@ -4,6 +4,7 @@
 
 mod coding;
 mod differences;
+mod lifetime;
 mod site_offers;
 #[cfg(test)]
 mod tests;
@@ -17,9 +18,8 @@ use pop_units::ByteCount;
 use pop_web_rules::coding_weight;
 
 pub use self::differences::{Differences, EncodedFile, PlainHashes, StoredDictionary};
-pub use self::site_offers::{
-    DirectoryOffers, adds_lifetime, framework_folder, list_directory, offer_of_site,
-};
+pub use self::lifetime::{accepts_vary_star, keep_as_dictionary};
+pub use self::site_offers::{DirectoryOffers, list_directory, offer_of_site};
 
 /// The header with which a response is offered.
 pub const USE_AS_DICTIONARY: HeaderName = HeaderName::from_static("use-as-dictionary");

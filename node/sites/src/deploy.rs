@@ -1,7 +1,6 @@
 //! The deploy of a site.
 
 pub(crate) mod drafts;
-mod edited_scripts;
 pub(crate) mod fallback;
 pub(crate) mod import;
 pub(crate) mod names;
@@ -112,10 +111,6 @@ impl Sites {
         let lock = self.lock(&host).await;
         let (_, expires) = Self::deploy_target(&site, &options)?;
         self.check_deploy(&host, expires)?;
-        // Whatever this node's setting is: another member may give lifetimes. A watched directory gets none.
-        if watched.is_none() {
-            self.check_no_script_is_edited(&host, files.root.cid).await?;
-        }
         let no_fallback = no_fallback || expires.is_some();
         let hidden = if no_fallback { None } else { self.find_hidden_script(&host, left_out).await? };
         let earlier = [self.load(&host).kept(), self.load(&site).kept()].concat();

@@ -53,7 +53,7 @@ impl SearchedHost {
     /// Returns the name and the text of the script of a deploy, which returning visitors get as a difference.
     pub(super) fn script(&self, id: usize) -> (String, String) {
         let shared = hex::encode(pop_testkit::random_bytes(9000, 1));
-        (format!("_astro/page.Deploy{id:03}.js"), format!("{} deploy {id} {shared}", self.mark))
+        (format!("assets/page.Deploy{id:03}.js"), format!("{} deploy {id} {shared}", self.mark))
     }
 
     /// Returns the CID of the first page of a deploy, or of the bodies from the origin.

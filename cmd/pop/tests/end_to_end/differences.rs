@@ -149,56 +149,47 @@ fn a_site_uses_no_file_that_is_withdrawn_or_has_other_readers() {
 }
 
 #[test]
-fn a_site_gives_a_lifetime_only_to_the_files_of_a_framework() {
-    let (node, mut visitor) = start_site();
-    fs::remove_file(node.file("site/_headers")).unwrap();
-    fs::create_dir(node.file("site/_astro")).unwrap();
-    fs::write(node.file("site/_astro/page.Bx3a9_kQ.js"), script(1)).unwrap();
-    node.call(&["site", "deploy", HOST, "site"]).unwrap();
-    let head = visitor.load(&url(2)).unwrap().head;
-    let expected = [Some("public, max-age=0, must-revalidate"), Some("Accept-Encoding"), None];
-    assert_eq!(["cache-control", "vary", "use-as-dictionary"].map(|name| head.header(name)), expected);
-    let head = visitor.load("/_astro/page.Bx3a9_kQ.js").unwrap().head;
-    assert_eq!(
-        head.header("cache-control"),
-        Some("public, max-age=0, proxy-revalidate, stale-while-revalidate=2592000")
-    );
-    assert!(head.header("use-as-dictionary").is_some());
-}
-
-#[test]
-fn a_deploy_that_edits_a_script_with_an_added_lifetime_is_refused() {
-    const SCRIPT: &str = "/shop/_astro/page.Bx3a9_kQ.js";
+fn a_site_adds_a_lifetime_only_for_chromium_and_only_with_vary_star() {
     let node = Node::start(&GATEWAY).unwrap();
-    let mut visitor = ReturningVisitor::new(&node.gateway().unwrap(), HOST);
-    let deploy = |path: &str, version: u8, headers: &str| {
-        let _ = fs::remove_dir_all(node.file("site"));
-        let file = node.file(&format!("site{path}"));
-        fs::create_dir_all(file.parent().unwrap()).unwrap();
-        fs::write(file, script(version)).unwrap();
-        fs::write(node.file("site/index.html"), "page").unwrap();
-        fs::write(node.file("site/_headers"), headers).unwrap();
-        node.call(&["site", "deploy", HOST, "site"])
+    fs::create_dir_all(node.file("site/assets")).unwrap();
+    for path in ["/index.html", "/assets/plain.js", &url(2)] {
+        fs::write(node.file(&format!("site{path}")), script(2)).unwrap();
+    }
+    node.call(&["site", "deploy", "a.test", "site"]).unwrap();
+    let kept = ["private, max-age=10, stale-while-revalidate=2592000", "*"];
+    let usual = ["public, max-age=0, must-revalidate", "Accept-Encoding"];
+    let chromium = ReturningVisitor::CHROMIUM;
+    let load = |path: &str, headers: String| {
+        let mut visitor = ReturningVisitor::new(&node.gateway().unwrap(), "a.test");
+        visitor.headers = headers;
+        visitor.load(path).unwrap().head
     };
-    for (path, version) in [(&*url(1), 1), (&*url(1), 2), (SCRIPT, 1), (SCRIPT, 1)] {
-        deploy(path, version, "").unwrap();
+    let condition = format!("If-None-Match: {}\r\n", load(&url(2), String::new()).header("etag").unwrap());
+    let path = &url(2);
+    for (headers, expected) in [
+        (chromium.to_owned(), kept),
+        ("Sec-Fetch-Dest: script\r\n".to_owned(), usual),
+        (chromium.replace("script", "empty"), usual),
+        (format!("{chromium}Via: 1.1 proxy\r\n"), usual),
+        (format!("{chromium}CDN-Loop: other\r\n"), usual),
+        (chromium.replace("script", "style"), kept),
+    ] {
+        // The repetitions get a prepared response.
+        for _ in 0..5 {
+            let head = load(path, headers.clone());
+            assert_eq!(
+                ["cache-control", "vary"].map(|name| head.header(name).unwrap()),
+                expected,
+                "{headers}"
+            );
+        }
+        let sent = format!("Accept-Encoding: gzip, br\r\n{headers}{condition}");
+        let sent = pop_testkit::http::send_to_host(node.gateway().unwrap(), "a.test", path, &sent).unwrap();
+        let head = sent.read_response().unwrap().head;
+        assert_eq!(head.status, 304);
+        assert_eq!(["cache-control", "vary"].map(|name| head.header(name).unwrap()), expected, "{headers}");
     }
-    assert!(deploy(SCRIPT, 2, "").unwrap_err().assert_code(6).contains(SCRIPT));
-    assert!(visitor.load(SCRIPT).unwrap().data == script(1));
-    node.call(&["site", "deploy", HOST, "site", "--preview", "next"]).unwrap();
-    assert!(node.call(&["site", "promote", HOST, "next"]).unwrap_err().assert_code(6).contains(SCRIPT));
-    // Browsers keep the file beyond the next version.
-    deploy("/shop/_astro/page.Cx3a9_kQ.js", 3, "").unwrap();
-    let refusal = deploy(SCRIPT, 2, "").unwrap_err().to_string();
-    assert!(refusal.contains("`/shop/_astro/*`"), "{refusal}");
-    for version in [2, 3] {
-        deploy(SCRIPT, version, "/shop/_astro/*\n  Cache-Control: no-cache\n").unwrap();
-        let loaded = visitor.load(SCRIPT).unwrap();
-        assert!(loaded.data == script(version) && loaded.head.header("cache-control") == Some("no-cache"));
-    }
-    // After a rollback, browsers would use it for the file of that version, and another member may give it a lifetime.
-    node.call(&["config", "set", "differences", "off"]).unwrap();
-    deploy(SCRIPT, 4, "").unwrap_err().assert_code(6);
+    assert_eq!(load("/assets/plain.js", chromium.to_owned()).header("cache-control"), Some(usual[0]));
 }
 
 #[test]

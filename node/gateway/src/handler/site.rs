@@ -213,7 +213,9 @@ async fn respond_to_method(
     if status == StatusCode::OK {
         let offer = dictionaries::find_offer(files, access, &file, changes).await;
         let mut response = respond_with_file(files, request, file, changes).await?;
-        response.headers_mut().extend(offer.filter(|_| !is_substitute).unwrap_or_default());
+        if let Some(offer) = offer.filter(|_| !is_substitute) {
+            response.headers_mut().insert(pop_server::dictionary::USE_AS_DICTIONARY, offer);
+        }
         return Ok(response);
     }
     for name in redirects::PRECONDITION_HEADERS {

@@ -2,16 +2,14 @@
 
 use std::collections::HashMap;
 
-use http::{HeaderMap, Uri, header};
+use http::{HeaderMap, HeaderValue, Uri, header};
 use pop_dag::unixfs::{Entry, ExportError, ListingCursor};
 use pop_dag::{BlockSource, Cid};
 use pop_web_rules::HeaderChanges;
 
 use super::{SIZES, USE_AS_DICTIONARY, find_hash, has_ending, offer};
-use crate::headers::{KEPT_AS_DICTIONARY, has_directive};
+use crate::headers::{REVALIDATE, has_directive};
 
-/// The folders whose files Next.js, Nuxt, Astro and SvelteKit name by their content. Their own servers send them as `immutable`.
-const FRAMEWORK_FOLDERS: [&str; 4] = ["/_next/static/", "/_nuxt/", "/_astro/", "/_app/immutable/"];
 /// The number of entries above which a directory offers nothing.
 const MAX_ENTRIES: usize = 20_000;
 
@@ -49,34 +47,19 @@ impl DirectoryOffers {
     }
 }
 
-/// Returns the headers that offer a file of a site, unless it has no lifetime or `_headers` decides otherwise.
+/// Returns the value that offers a file of a site, unless `_headers` decides otherwise, or no browser would keep it.
 ///
-/// A browser keeps no dictionary without a lifetime. A name that only looks like a hash can get other content, so pop adds one
-/// only in the folders of frameworks, and a deploy refuses to change such a file.
-pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderMap> {
+/// A browser keeps no dictionary without a lifetime. That is the owner's, or one from [`super::keep_as_dictionary`], which cannot be
+/// given to WebAssembly: pages load that with `fetch`.
+pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderValue> {
     let offer = offer(url)?;
-    let mut added = HeaderMap::from_iter([(USE_AS_DICTIONARY, offer.clone())]);
-    if framework_folder(url.path()).is_some()
-        && url.path().rsplit('/').next().and_then(split_at_hash).is_some()
-    {
-        added.insert(header::CACHE_CONTROL, KEPT_AS_DICTIONARY);
-    }
-    let mut changed = added.clone();
+    let mut changed =
+        HeaderMap::from_iter([(USE_AS_DICTIONARY, offer.clone()), (header::CACHE_CONTROL, REVALIDATE)]);
     changes.apply(&mut changed);
-    (has_lifetime(&changed) && changed.get(USE_AS_DICTIONARY) == Some(&offer)).then_some(added)
-}
-
-/// Returns whether [`offer_of_site`] gives a file a lifetime that `_headers` does not replace.
-pub fn adds_lifetime(url: &Uri, changes: &HeaderChanges) -> bool {
-    offer_of_site(url, changes).is_some_and(|mut added| {
-        changes.apply(&mut added);
-        added.get(header::CACHE_CONTROL) == Some(&KEPT_AS_DICTIONARY)
-    })
-}
-
-/// Returns the start of a URL path, up to the end of a folder whose files a framework names by their content.
-pub fn framework_folder(path: &str) -> Option<&str> {
-    FRAMEWORK_FOLDERS.iter().find_map(|folder| path.get(..path.find(folder)? + folder.len()))
+    let gets_lifetime = changed.get_all(header::CACHE_CONTROL).iter().eq([&REVALIDATE])
+        && url.path().rsplit('.').next() != Some("wasm");
+    let is_kept = gets_lifetime || has_lifetime(&changed);
+    (is_kept && changed.get(USE_AS_DICTIONARY) == Some(&offer)).then_some(offer)
 }
 
 /// Returns whether the `Cache-Control` of a response lets a browser keep it as a dictionary.

@@ -75,9 +75,11 @@ fn a_site_offers_the_largest_file_of_a_pattern() {
 }
 
 #[test]
-fn a_site_offers_the_files_to_which_its_owner_gives_a_lifetime() {
+fn a_site_offers_a_script_unless_its_owner_prevents_that() {
     for (rule, is_offered) in [
-        ("X-Other: 1", false),
+        ("X-Other: 1", true),
+        ("! Cache-Control", false),
+        ("Cache-Control: no-cache", false),
         ("Cache-Control: max-age=60", true),
         ("Cache-Control: max-age=0, stale-while-revalidate=60", true),
         ("Cache-Control: max-age=0, must-revalidate", false),
@@ -93,21 +95,11 @@ fn a_site_offers_the_files_to_which_its_owner_gives_a_lifetime() {
 }
 
 #[test]
-fn only_a_hashed_name_in_the_folder_of_a_framework_gets_a_lifetime() {
-    for (url, has_lifetime) in [
-        ("/_astro/page.Bx3a9_kQ.js", true),
-        ("/shop/_next/static/chunks/main-3f2a9c1b7d3f2a9c.js", true),
-        ("/_next/static/chunks/main.js?v=1", false),
-        ("/_astro/*/page.js?v=1", false),
-        ("/assets/index-Bx3a9_kQ.js", false),
-        ("/my_astro/page.Bx3a9_kQ.js", false),
-    ] {
-        let added = offer_of_site(&url.parse().unwrap(), &pop_web_rules::HeaderChanges::default());
-        assert_eq!(
-            added.map(|added| added.contains_key("cache-control")),
-            has_lifetime.then_some(true),
-            "{url}"
-        );
+fn a_site_offers_web_assembly_only_with_a_lifetime_of_its_owner() {
+    for (rule, is_offered) in [("X-Other: 1", false), ("Cache-Control: max-age=60", true)] {
+        let rules = pop_web_rules::SiteHeaders::parse(&format!("/*\n  {rule}\n")).0;
+        let offer = offer_of_site(&"/a.wasm?v=1".parse().unwrap(), &rules.changes("a.example", "/a.wasm"));
+        assert_eq!(offer.is_some(), is_offered, "{rule}");
     }
 }
 

@@ -104,9 +104,6 @@ impl Sites {
         let _guard = self.with_store(move |store| Ok(store.protect(&preview.cid.0))).await?;
         self.pin(&host, preview).await?;
         let FileOrigin { known_files, packed_as } = self.check_promotion(&site, &host, version).await?;
-        if preview.key.is_none() {
-            self.check_no_script_is_edited(&site, preview.root.0).await?;
-        }
         let name = packed_as.unwrap_or(host);
         let tsize = self
             .with_store(move |store| Ok(lookup(&preview.cid.0, &name, store)?.map(|entry| entry.tsize)))

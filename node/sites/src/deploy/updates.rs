@@ -204,11 +204,11 @@ impl Comparison<'_> {
     }
 }
 
-pub(super) fn url(directory: &[String], file: &Entry) -> String {
+fn url(directory: &[String], file: &Entry) -> String {
     encode_path(directory.iter().chain([&file.name]).map(String::as_str), false)
 }
 
-pub(super) fn read_rules(store: &Store, root: &Cid) -> Result<(SiteRedirects, SiteHeaders)> {
+fn read_rules(store: &Store, root: &Cid) -> Result<(SiteRedirects, SiteHeaders)> {
     let read = |name: &str| -> Result<String> {
         let file = unixfs::lookup(root, name, store)?;
         let bytes = file.map(|file| read_file(store, &file.cid)).transpose()?.unwrap_or_default();
@@ -221,7 +221,7 @@ pub(super) fn read_rules(store: &Store, root: &Cid) -> Result<(SiteRedirects, Si
 }
 
 /// Returns a file that the rules or [`SIZES`] have limited.
-pub(super) fn read_file(store: &Store, cid: &Cid) -> Result<Vec<u8>> {
+fn read_file(store: &Store, cid: &Cid) -> Result<Vec<u8>> {
     let mut data = Vec::new();
     unixfs::read_range(cid, 0..*SIZES.end(), store, &mut data, &mut |_| {})?;
     Ok(data)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::HeaderMap;
+use http::HeaderValue;
 use http::request::Parts;
 use pop_dag::hash::sha256;
 use pop_dag::unixfs;
@@ -18,13 +18,13 @@ use crate::reader::ReadError;
 use crate::response::{body, file};
 use crate::state::GatewayState;
 
-/// Returns the headers that offer a file, if the current version has it at the requested path.
+/// Returns the value that offers a file, if the current version has it at the requested path.
 pub(super) async fn find_offer(
     files: &SiteFiles<'_>,
     access: &FileAccess<'_>,
     file: &SiteFile,
     changes: &HeaderChanges,
-) -> Option<HeaderMap> {
+) -> Option<HeaderValue> {
     let (name, _) = file.path.split_last().filter(|(name, _)| dictionary::has_ending(name))?;
     let ContentKind::File(size) = file.resolved.kind else { return None };
     let is_fit = access.state.differences.is_some()

@@ -124,6 +124,7 @@ pub fn deny(
     Ok(DenyResult { cid: cid.into(), blocks, deleted, partial, removed, responses: 0, warnings })
 }
 
-fn stores(public: &Store, private: &PrivateContent) -> Vec<Store> {
+/// Returns the stores to which the deny list applies.
+pub fn stores(public: &Store, private: &PrivateContent) -> Vec<Store> {
     [Some(public), private.store()].into_iter().flatten().cloned().collect()
 }

@@ -72,6 +72,14 @@ impl DenialPlan {
     /// An I/O error occurs.
     pub fn add(&mut self, top: Cid) -> Result<(), Error> {
         self.tops.insert(block_key(&top));
+        self.add_unless_shared(top)
+    }
+
+    /// Like [`Self::add`], for a form that is not certain. If other refs contain it, [`Self::search_refs`] reports it as shared.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn add_unless_shared(&mut self, top: Cid) -> Result<(), Error> {
         // The CID may name the node of a file with another codec, which hides its links.
         let mut waiting = vec![top, Cid::new_v1(Codec::DagPb.code(), *top.hash())];
         let mut seen: HashSet<Cid> = HashSet::new();
@@ -154,10 +162,13 @@ impl DenialPlan {
     /// An I/O error occurs.
     pub fn search_refs(&mut self) -> Result<SharedBlocks, Error> {
         let mut shared = SharedBlocks::default();
+        let known = self.roots.clone();
         for store in &self.stores {
             for meta in store.scan_ref_metas() {
                 let meta = meta?;
-                if !meta.pinned && self.blocks.contains(&block_key(&meta.root)) {
+                if known.contains(&meta.root)
+                    || (!meta.pinned && self.blocks.contains(&block_key(&meta.root)))
+                {
                     continue;
                 }
                 let others = RemainingBlocks::new(&store.inner, &self.tops);
@@ -188,7 +199,7 @@ impl DenialPlan {
         Ok(shared)
     }
 
-    /// Notes a root that lacks the content, although it may have none of its blocks.
+    /// Notes a root that contains the content, although it may have none of its blocks. [`Self::search_refs`] skips it.
     pub fn add_root(&mut self, root: Cid) {
         self.roots.push(root);
     }

@@ -95,6 +95,27 @@ fn blocks_that_other_files_need_are_found_and_zeros_are_never_denied() {
 }
 
 #[test]
+fn an_uncertain_form_is_denied_only_if_no_other_root_has_it() {
+    let repo = tempfile::tempdir().unwrap();
+    let [denied, variant, foreign] = [1, 2, 3].map(|seed| leaf(seed, 100));
+    let version = node(&[&variant, &foreign]);
+    let store = open(repo.path());
+    commit(&store, &[&version, &variant, &foreign]);
+    commit(&store, &[&node(&[&foreign]), &foreign]);
+    let mut plan = plan(&store, &denied);
+    for form in [&variant, &foreign] {
+        plan.add_unless_shared(*form.cid()).unwrap();
+    }
+    plan.add_root(*version.cid());
+    let shared = plan.search_refs().unwrap();
+    plan.keep(&shared);
+    store.deny(&plan, 1).unwrap();
+    store.finish_denials().unwrap();
+    assert!(contains_none(&store, &[&variant]) && contains_all(&store, &[&version, &foreign]));
+    assert!(store.lacks_denied(version.cid()));
+}
+
+#[test]
 fn a_block_of_two_denials_is_refused_until_both_end_also_in_a_second_store() {
     let repos = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [store, second] = repos.each_ref().map(|repo| open(repo.path()));

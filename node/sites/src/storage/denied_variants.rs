@@ -1,9 +1,11 @@
 //! The search for the compressed variants of denied files, which have CIDs of their own.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::io::Read;
 
 use pop_api_error::{ApiError, Result};
+use pop_content::deny::stores;
+use pop_content::private::PrivateContent;
 use pop_content::retrieval::RefusedEntry;
 use pop_dag::unixfs::{Entry, FileReader};
 use pop_dag::{BlockSource, Cid, unixfs};
@@ -17,7 +19,7 @@ use crate::files::stored_files::is_directory;
 use crate::records::history::Bundle;
 use crate::sites::Sites;
 
-/// The number of bytes of a deployed copy that are decoded even if its file seems smaller. A directory need not know the size.
+/// The number of bytes of a copy that are decoded even if its file seems smaller. A directory need not know the size.
 const LEAST_DECODED: ByteCount = ByteCount::MIB.saturating_mul(64);
 
 /// A directory of a version, and the directory with its variants.
@@ -33,19 +35,19 @@ struct VersionSearch {
     unread: Vec<DirectoryPair>,
     /// The denied file of each variant that was found.
     found: HashMap<Cid, Cid>,
-    /// The copies of denied files that came with the deploy.
-    deployed: Vec<DeployedCopy>,
+    /// The files that are named as copies of denied ones, also those that came with the deploy.
+    copies: Vec<NamedCopy>,
 }
 
 /// A file whose name says that it is the compressed form of another. It can have any bytes, even those of another site's file.
-struct DeployedCopy {
+struct NamedCopy {
     copy: Cid,
     encoding: Encoding,
     /// The size of that file with its nodes.
     file_size: ByteCount,
 }
 
-impl DeployedCopy {
+impl NamedCopy {
     /// Returns the CID of the bytes that it decodes to. The node may never have had these. Blocks the thread.
     fn decoded_cid(&self, blocks: &dyn BlockSource) -> Option<Cid> {
         let decoded = self.encoding.decoder(FileReader::open(&self.copy, blocks).ok()?);
@@ -59,18 +61,18 @@ impl DirectoryPair {
         bundle.key.is_none().then_some(Self { files: bundle.root.0, variants: bundle.variants.0 })
     }
 
-    /// Returns the compressed variants of some files, also deployed ones. Blocks the thread.
-    fn find_variants(self, store: &Store, is_wanted: &dyn Fn(&Cid) -> bool) -> Vec<Cid> {
+    /// Searches the stored directories for the variants of some files. Keeps only the copies that decode to one. Blocks the thread.
+    fn search(self, store: &Store, is_wanted: &dyn Fn(&Cid) -> bool) -> VersionSearch {
         let mut search = VersionSearch::new(self);
         search.resume(store, is_wanted);
-        search.deployed.retain(|deployed| deployed.decoded_cid(store).is_some_and(|cid| is_wanted(&cid)));
-        search.found.into_keys().chain(search.deployed.iter().map(|deployed| deployed.copy)).collect()
+        search.copies.retain(|named| named.decoded_cid(store).is_some_and(|cid| is_wanted(&cid)));
+        search
     }
 }
 
 impl VersionSearch {
     fn new(top: DirectoryPair) -> Self {
-        Self { unread: vec![top], found: HashMap::new(), deployed: Vec::new() }
+        Self { unread: vec![top], found: HashMap::new(), copies: Vec::new() }
     }
 
     /// Searches the remaining directories, and keeps those that cannot be read. Blocks the thread.
@@ -112,14 +114,10 @@ impl VersionSearch {
             }
             for encoding in [Encoding::Brotli, Encoding::Gzip] {
                 let file = variant.name.strip_suffix(encoding.ending()).and_then(|name| files.get(name));
-                match file.filter(|file| is_denied(&file.cid)) {
-                    Some(file) if own.is_some() => self.deployed.push(DeployedCopy {
-                        copy: variant.cid,
-                        encoding,
-                        file_size: file.tsize,
-                    }),
-                    Some(file) => _ = self.found.insert(variant.cid, file.cid),
-                    None => {}
+                let Some(file) = file.filter(|file| is_denied(&file.cid)) else { continue };
+                self.copies.push(NamedCopy { copy: variant.cid, encoding, file_size: file.tsize });
+                if own.is_none() {
+                    self.found.insert(variant.cid, file.cid);
                 }
             }
         }
@@ -130,8 +128,11 @@ impl VersionSearch {
 impl Sites {
     /// Returns the compressed variants that the stored versions of all sites have of some files, also deployed ones. Blocks the thread.
     pub fn find_variants(&self, is_wanted: &dyn Fn(&Cid) -> bool) -> Vec<Cid> {
-        let tops = plain_versions(self).into_iter();
-        tops.flat_map(|top| top.find_variants(&self.0.parts.store, is_wanted)).collect()
+        let searches = plain_versions(self).into_iter().map(|top| top.search(&self.0.parts.store, is_wanted));
+        let variants = |search: VersionSearch| {
+            search.found.into_keys().chain(search.copies.into_iter().map(|named| named.copy))
+        };
+        searches.flat_map(variants).collect()
     }
 
     /// Returns the search for the lists of one gateway. It reads each version once for each version of the lists.
@@ -170,17 +171,28 @@ impl Sites {
 ///
 /// # Errors
 /// The rules of the version were refused, without which it must not be served. Or the store fails.
-pub(crate) fn extend_denials(store: &Store, version: Bundle, refused: &[RefusedEntry]) -> Result<()> {
-    for denial in BTreeSet::from_iter(refused.iter().map(|entry| entry.denial)) {
+pub(crate) fn extend_denials(
+    store: &Store,
+    private: &PrivateContent,
+    version: Bundle,
+    refused: &[RefusedEntry],
+) -> Result<()> {
+    for denial in store.denials().into_iter().map(|denial| denial.cid) {
         let files: HashSet<Cid> =
             refused.iter().filter(|entry| entry.denial == denial).map(|entry| entry.cid).collect();
-        let mut plan = DenialPlan::new(denial, vec![store.clone()])?;
+        if files.is_empty() {
+            continue;
+        }
+        let mut plan = DenialPlan::new(denial, stores(store, private))?;
         let is_wanted = |file: &Cid| files.contains(file) || plan.contains(file);
-        let variants = DirectoryPair::of(version).map(|top| top.find_variants(store, &is_wanted));
-        variants.into_iter().flatten().try_for_each(|variant| plan.add(variant))?;
+        if let Some(search) = DirectoryPair::of(version).map(|top| top.search(store, &is_wanted)) {
+            // Another member has made the version, and could name any content as a variant.
+            search.found.into_keys().try_for_each(|variant| plan.add_unless_shared(variant))?;
+            search.copies.into_iter().try_for_each(|genuine| plan.add(genuine.copy))?;
+        }
+        plan.add_root(version.cid.0);
         let shared = plan.search_refs()?;
         plan.keep(&shared);
-        plan.add_root(version.cid.0);
         store.deny(&plan, pop_task::unix_seconds())?;
     }
     store.finish_denials()?;

@@ -216,7 +216,8 @@ impl Sites {
             let choice = SourceChoice::Only(sources);
             let refused = parts.retriever.retrieve_undenied(bundle, &choice, FETCH_TIMEOUT).await?;
             if !refused.is_empty() {
-                self.with_store(move |store| extend_denials(store, version, &refused)).await?;
+                let private = parts.private.clone();
+                self.with_store(move |store| extend_denials(store, &private, version, &refused)).await?;
             }
         }
         if !stored.is_some_and(|found| found.pinned) {

@@ -48,9 +48,6 @@ impl Loaded {
 }
 
 impl ReturningVisitor {
-    /// The [`Self::headers`] with which Chromium loads a script.
-    pub const CHROMIUM: &str = "Sec-CH-UA: \"Chromium\";v=\"156\"\r\nSec-Fetch-Dest: script\r\n";
-
     /// Creates a visitor without dictionaries.
     pub fn new(gateway: &impl ToString, host: &str) -> Self {
         Self {

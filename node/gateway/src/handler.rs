@@ -64,7 +64,6 @@ pub(crate) fn handle(
         }
         hosted = hosted.map(|route| route.narrowed(&visitor, &mut head).unwrap_or(route));
         let route = hosted.as_ref().unwrap_or(&state.own_route);
-        let may_get_lifetime = differences::may_get_lifetime(&state, route, &visitor, &head);
         let mut response = if let Err(error) =
             route.filters.on_request(&state.filters, &visitor, &mut head).await
         {
@@ -108,9 +107,6 @@ pub(crate) fn handle(
             }
         };
         route.filters.on_response(&mut response);
-        if may_get_lifetime {
-            dictionary::keep_as_dictionary(response.headers_mut());
-        }
         if let Some(counters) = &route.counters {
             response.extensions_mut().insert(Arc::clone(counters));
         }

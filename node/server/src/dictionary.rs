@@ -4,7 +4,6 @@
 
 mod coding;
 mod differences;
-mod lifetime;
 mod site_offers;
 #[cfg(test)]
 mod tests;
@@ -18,7 +17,6 @@ use pop_units::ByteCount;
 use pop_web_rules::coding_weight;
 
 pub use self::differences::{Differences, EncodedFile, PlainHashes, StoredDictionary};
-pub use self::lifetime::{accepts_vary_star, keep_as_dictionary};
 pub use self::site_offers::{DirectoryOffers, list_directory, offer_of_site};
 
 /// The header with which a response is offered.

@@ -4,9 +4,6 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 /// The `Cache-Control` of a site, which makes a deploy visible at once.
 pub const REVALIDATE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
-/// The same for a response that is private, as nearly all hits of protected sites are.
-pub(crate) const PRIVATE_REVALIDATE: HeaderValue =
-    HeaderValue::from_static("private, max-age=0, must-revalidate");
 
 /// The response headers that scripts from other origins may read.
 const EXPOSED: &str = "Accept-Ranges, Cache-Status, Content-Disposition, Content-Length, Content-Location, \

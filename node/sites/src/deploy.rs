@@ -132,8 +132,11 @@ impl Sites {
             expires,
             warnings: [files.warnings, packed.evicted, Vec::from_iter(hidden)].concat(),
         };
-        let change = self.switch(packed.lock, switch, &progress).await?;
-        Ok(SiteChange { update: self.finish_update(update, packed.bundle).await, ..change })
+        let mut change = self.switch(packed.lock, switch, &progress).await?;
+        if let Some(update) = update {
+            self.finish_update(update, packed.bundle, &mut change).await;
+        }
+        Ok(change)
     }
 
     /// Waits for the records, checks the rights of this node, and makes the protection of a site independent of its versions. If

@@ -138,7 +138,6 @@ fn measure(pop: &Path, folder: &Path, versions: [Files; 2], has_control: bool) -
     deploy(&plain, old).and(deploy(&site, old))?;
     for node in [&site, &zone] {
         let mut visitor = ReturningVisitor::new(&node.gateway()?, HOST);
-        ReturningVisitor::CHROMIUM.clone_into(&mut visitor.headers);
         visit(&mut visitor, old)?;
         visitors.push(visitor);
     }
@@ -162,6 +161,7 @@ fn deploy(node: &Node, files: &Files) -> Result<f64> {
     super::delete(&node.file("site"))?;
     fs::create_dir_all(node.file("site/assets"))?;
     fs::write(node.file("site/index.html"), "page")?;
+    fs::write(node.file("site/_headers"), format!("/assets/*\n  {CACHING}\n"))?;
     files.iter().try_for_each(|(url, data)| fs::write(node.file(&format!("site{url}")), data))?;
     let started = Instant::now();
     node.call(&["site", "deploy", HOST, "site"])?;
@@ -180,10 +180,6 @@ fn visit(visitor: &mut ReturningVisitor, files: &Files) -> Result<f64> {
         let loaded = own.as_mut().unwrap_or(visitor).load(url).with_context(|| url.clone())?;
         ensure!(loaded.data == *data, "{url} has other bytes");
         sent += loaded.sent;
-        // A browser keeps no dictionary without a lifetime.
-        if loaded.head.header("cache-control").is_some_and(|value| value.contains("must-revalidate")) {
-            visitor.dictionaries.retain(|kept| kept.data != *data);
-        }
     }
     Ok(to_f64(sent.try_into()?))
 }

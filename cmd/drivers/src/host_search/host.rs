@@ -47,7 +47,8 @@ impl SearchedHost {
             |path: &'static str| if path == "/" { "index.html" } else { path.trim_start_matches('/') };
         let paths = FILES.into_iter().chain(has_extra.then_some(EXTRA));
         let pages = paths.map(|path| (name_of(path).to_owned(), format!("{} deploy {id} {path}", self.mark)));
-        pages.chain([self.script(id)]).collect()
+        let lifetime = ("_headers".to_owned(), "/assets/*\n  Cache-Control: max-age=60\n".to_owned());
+        pages.chain([self.script(id), lifetime]).collect()
     }
 
     /// Returns the name and the text of the script of a deploy, which returning visitors get as a difference.

@@ -149,47 +149,36 @@ fn a_site_uses_no_file_that_is_withdrawn_or_has_other_readers() {
 }
 
 #[test]
-fn a_site_adds_a_lifetime_only_for_chromium_and_only_with_vary_star() {
+fn a_site_adds_no_lifetime_and_a_deploy_names_the_rule_that_gives_one() {
     let node = Node::start(&GATEWAY).unwrap();
-    fs::create_dir_all(node.file("site/assets")).unwrap();
-    for path in ["/index.html", "/assets/plain.js", &url(2)] {
-        fs::write(node.file(&format!("site{path}")), script(2)).unwrap();
-    }
-    node.call(&["site", "deploy", "a.test", "site"]).unwrap();
-    let kept = ["private, max-age=10, stale-while-revalidate=2592000", "*"];
-    let usual = ["public, max-age=0, must-revalidate", "Accept-Encoding"];
-    let chromium = ReturningVisitor::CHROMIUM;
-    let load = |path: &str, headers: String| {
-        let mut visitor = ReturningVisitor::new(&node.gateway().unwrap(), "a.test");
-        visitor.headers = headers;
-        visitor.load(path).unwrap().head
+    let mut visitor = ReturningVisitor::new(&node.gateway().unwrap(), HOST);
+    let path = |name: u8| format!("/_astro/page.Bx3a9_k{name}.js");
+    let deploy = |name: u8, version: u8, headers: &str| {
+        let _ = fs::remove_dir_all(node.file("site"));
+        fs::create_dir_all(node.file("site/_astro")).unwrap();
+        fs::write(node.file(&format!("site{}", path(name))), script(version)).unwrap();
+        fs::write(node.file("site/index.html"), "page").unwrap();
+        fs::write(node.file("site/_headers"), headers).unwrap();
+        let warnings = node.call(&["site", "deploy", HOST, "site"]).unwrap()["warnings"].to_string();
+        warnings.contains("`/_astro/page.*.js`")
     };
-    let condition = format!("If-None-Match: {}\r\n", load(&url(2), String::new()).header("etag").unwrap());
-    let path = &url(2);
-    for (headers, expected) in [
-        (chromium.to_owned(), kept),
-        ("Sec-Fetch-Dest: script\r\n".to_owned(), usual),
-        (chromium.replace("script", "empty"), usual),
-        (format!("{chromium}Via: 1.1 proxy\r\n"), usual),
-        (format!("{chromium}CDN-Loop: other\r\n"), usual),
-        (chromium.replace("script", "style"), kept),
-    ] {
-        // The repetitions get a prepared response.
-        for _ in 0..5 {
-            let head = load(path, headers.clone());
-            assert_eq!(
-                ["cache-control", "vary"].map(|name| head.header(name).unwrap()),
-                expected,
-                "{headers}"
-            );
-        }
-        let sent = format!("Accept-Encoding: gzip, br\r\n{headers}{condition}");
-        let sent = pop_testkit::http::send_to_host(node.gateway().unwrap(), "a.test", path, &sent).unwrap();
-        let head = sent.read_response().unwrap().head;
-        assert_eq!(head.status, 304);
-        assert_eq!(["cache-control", "vary"].map(|name| head.header(name).unwrap()), expected, "{headers}");
+    for (name, version, is_advised) in [(1, 1, false), (1, 2, false), (2, 3, true)] {
+        assert_eq!(deploy(name, version, ""), is_advised, "{version}");
+        let loaded = visitor.load(&path(name)).unwrap();
+        let expected = [Some("public, max-age=0, must-revalidate"), Some("Accept-Encoding"), None];
+        assert_eq!(
+            ["cache-control", "vary", "use-as-dictionary"].map(|name| loaded.head.header(name)),
+            expected
+        );
+        assert!(loaded.data == script(version));
     }
-    assert_eq!(load("/assets/plain.js", chromium.to_owned()).header("cache-control"), Some(usual[0]));
+    assert!(!deploy(3, 3, "/_astro/*\n  Cache-Control: no-cache\n"));
+    let advised = "/_astro/page.*.js\n  Cache-Control: max-age=31536000, immutable\n";
+    assert!(!deploy(4, 4, advised));
+    visitor.load(&path(4)).unwrap();
+    deploy(5, 5, advised);
+    wait_for("a difference", TIMEOUT, || Ok(visitor.clone().load(&path(5))?.is_difference().then_some(())))
+        .unwrap();
 }
 
 #[test]

@@ -49,14 +49,6 @@ struct Search<'a> {
     visitor: &'a Visitor,
 }
 
-/// Returns whether the response needs [`dictionary::keep_as_dictionary`]. A zone never changes the lifetime of its origin.
-pub(super) fn may_get_lifetime(state: &GatewayState, route: &Route, visitor: &Visitor, head: &Parts) -> bool {
-    matches!(route.target, Target::Site(_))
-        && state.differences.is_some()
-        && dictionary::has_ending(head.uri.path())
-        && dictionary::accepts_vary_star(head, visitor.facts)
-}
-
 /// Offers the response of a zone if it is fit for that, and its owner has not removed the header.
 pub(super) fn consider(
     state: &GatewayState,

@@ -8,7 +8,7 @@ use pop_dag::{BlockSource, Cid};
 use pop_web_rules::HeaderChanges;
 
 use super::{SIZES, USE_AS_DICTIONARY, find_hash, has_ending, offer};
-use crate::headers::{REVALIDATE, has_directive};
+use crate::headers::has_directive;
 
 /// The number of entries above which a directory offers nothing.
 const MAX_ENTRIES: usize = 20_000;
@@ -47,19 +47,14 @@ impl DirectoryOffers {
     }
 }
 
-/// Returns the value that offers a file of a site, unless `_headers` decides otherwise, or no browser would keep it.
+/// Returns the value that offers a file of a site, unless it has no lifetime or `_headers` decides otherwise.
 ///
-/// A browser keeps no dictionary without a lifetime. That is the owner's, or one from [`super::keep_as_dictionary`], which cannot be
-/// given to WebAssembly: pages load that with `fetch`.
+/// A browser keeps no dictionary without a lifetime, and only the owner knows that a name changes with its content.
 pub fn offer_of_site(url: &Uri, changes: &HeaderChanges) -> Option<HeaderValue> {
     let offer = offer(url)?;
-    let mut changed =
-        HeaderMap::from_iter([(USE_AS_DICTIONARY, offer.clone()), (header::CACHE_CONTROL, REVALIDATE)]);
+    let mut changed = HeaderMap::from_iter([(USE_AS_DICTIONARY, offer.clone())]);
     changes.apply(&mut changed);
-    let gets_lifetime = changed.get_all(header::CACHE_CONTROL).iter().eq([&REVALIDATE])
-        && url.path().rsplit('.').next() != Some("wasm");
-    let is_kept = gets_lifetime || has_lifetime(&changed);
-    (is_kept && changed.get(USE_AS_DICTIONARY) == Some(&offer)).then_some(offer)
+    (has_lifetime(&changed) && changed.get(USE_AS_DICTIONARY) == Some(&offer)).then_some(offer)
 }
 
 /// Returns whether the `Cache-Control` of a response lets a browser keep it as a dictionary.

@@ -75,9 +75,9 @@ fn a_site_offers_the_largest_file_of_a_pattern() {
 }
 
 #[test]
-fn a_site_offers_a_script_unless_its_owner_prevents_that() {
+fn a_site_offers_the_files_to_which_its_owner_gives_a_lifetime() {
     for (rule, is_offered) in [
-        ("X-Other: 1", true),
+        ("X-Other: 1", false),
         ("! Cache-Control", false),
         ("Cache-Control: no-cache", false),
         ("Cache-Control: max-age=60", true),
@@ -91,15 +91,6 @@ fn a_site_offers_a_script_unless_its_owner_prevents_that() {
         let changes =
             pop_web_rules::SiteHeaders::parse(&format!("/*\n  {rule}\n")).0.changes("a.example", "/a.js");
         assert_eq!(offer_of_site(&"/a.js?v=1".parse().unwrap(), &changes).is_some(), is_offered, "{rule}");
-    }
-}
-
-#[test]
-fn a_site_offers_web_assembly_only_with_a_lifetime_of_its_owner() {
-    for (rule, is_offered) in [("X-Other: 1", false), ("Cache-Control: max-age=60", true)] {
-        let rules = pop_web_rules::SiteHeaders::parse(&format!("/*\n  {rule}\n")).0;
-        let offer = offer_of_site(&"/a.wasm?v=1".parse().unwrap(), &rules.changes("a.example", "/a.wasm"));
-        assert_eq!(offer.is_some(), is_offered, "{rule}");
     }
 }
 

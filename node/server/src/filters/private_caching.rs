@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, header};
 
 use super::Filter;
-use crate::headers::{PRIVATE_REVALIDATE, REVALIDATE};
+use crate::headers::REVALIDATE;
 
 /// The headers that tell only shared caches how long to keep a response.
 pub const CDN_CACHE_HEADERS: [&str; 5] = [
@@ -14,6 +14,9 @@ pub const CDN_CACHE_HEADERS: [&str; 5] = [
     "surrogate-control",
     "x-accel-expires",
 ];
+
+/// The result for [`REVALIDATE`], which nearly all hits of sites have.
+const PRIVATE_REVALIDATE: HeaderValue = HeaderValue::from_static("private, max-age=0, must-revalidate");
 
 /// A filter that makes `Cache-Control` private, and keeps its other directives for the browser.
 pub(super) struct PrivateCaching;

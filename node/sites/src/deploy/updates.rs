@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderMap;
+use http::{HeaderMap, header};
 use pop_api_error::Result;
 use pop_dag::Cid;
 use pop_dag::hash::sha256;
 use pop_dag::unixfs::{self, Entry};
-use pop_rpc::SiteUpdate;
+use pop_rpc::{SiteChange, SiteUpdate};
 use pop_server::Encoding;
 use pop_server::dictionary::{self, Differences, DirectoryOffers, EncodedFile, SIZES};
 use pop_store::Store;
@@ -52,6 +52,8 @@ struct ChangedFile {
     /// The file that browsers have for its pattern.
     dictionary: Option<Entry>,
     difference: Option<ByteCount>,
+    /// Whether it succeeds a file with another hash in its name, and `_headers` says nothing about its lifetime.
+    lacks_lifetime: bool,
 }
 
 /// The comparison of the served version with new files.
@@ -80,20 +82,35 @@ impl Sites {
         Some(PendingUpdate { host: host.to_owned(), previous, has_same_readers, task })
     }
 
-    /// Returns what a visitor loads who needs all changed files, unless no difference helps or they take long. Cancel safe.
+    /// Adds to the result of a deploy what returning visitors load, unless the differences take long. Cancel safe.
     pub(super) async fn finish_update(
         &self,
-        pending: Option<PendingUpdate>,
+        pending: PendingUpdate,
+        bundle: Bundle,
+        change: &mut SiteChange,
+    ) {
+        let PendingUpdate { host, previous, has_same_readers, task } = pending;
+        let is_usable = self
+            .served(&host)
+            .is_some_and(|served| served.version.earlier.iter().any(|earlier| earlier.root == previous));
+        if is_usable && let Ok(Ok(Ok(changed))) = tokio::time::timeout(WAIT, task).await {
+            change.warnings.extend(advise_lifetime(&changed));
+            change.update = self.sum_sizes(changed, has_same_readers, bundle).await;
+        }
+    }
+
+    /// Returns what a visitor loads who needs all changed files, unless no difference helps. Cancel safe.
+    async fn sum_sizes(
+        &self,
+        changed: Vec<ChangedFile>,
+        has_same_readers: ReaderCheck,
         bundle: Bundle,
     ) -> Option<SiteUpdate> {
-        let PendingUpdate { host, previous, has_same_readers, task } = pending?;
-        self.served(&host)?.version.earlier.iter().find(|earlier| earlier.root == previous)?;
-        let changed = tokio::time::timeout(WAIT, task).await.ok()?.ok()?.ok()?;
         changed.iter().find_map(|file| file.difference)?;
         let sum = move |store: &Store| {
             let mut size = ByteCount::ZERO;
             let mut whole_size = ByteCount::ZERO;
-            for ChangedFile { mut directory, entry, dictionary, difference } in changed {
+            for ChangedFile { mut directory, entry, dictionary, difference, .. } in changed {
                 let is_usable = dictionary
                     .is_some_and(|old| has_same_readers(&url(&directory, &old), &url(&directory, &entry)));
                 directory.push(format!("{}{}", entry.name, Encoding::Brotli.ending()));
@@ -171,15 +188,27 @@ impl Comparison<'_> {
                     own == Some(&entry) && self.may_use([before, &entry].map(|file| url(path, file)))
                 };
                 let dictionary = before.filter(is_usable).cloned();
+                let is_renamed =
+                    own == Some(&entry) && before.is_some_and(|before| before.name != entry.name);
+                let lacks_lifetime = is_renamed && !self.has_caching_rule(&url(path, &entry));
                 self.changed.push(ChangedFile {
                     directory: path.clone(),
                     entry,
                     dictionary,
                     difference: None,
+                    lacks_lifetime,
                 });
             }
         }
         Ok(true)
+    }
+
+    /// Returns whether the new `_headers` sets `Cache-Control` for a URL.
+    fn has_caching_rule(&self, url: &str) -> bool {
+        let [_, (_, rules)] = &self.rules;
+        let mut headers = HeaderMap::new();
+        rules.changes(self.host, url).apply(&mut headers);
+        headers.contains_key(header::CACHE_CONTROL)
     }
 
     /// Returns whether the rules let the gateway offer an old and a new file, and use the old one.
@@ -202,6 +231,17 @@ impl Comparison<'_> {
         !(before.hides(&old) || now.hides(&old) || now.says_gone(&old) || now.hides(&new))
             && urls.iter().zip(&self.rules).all(is_offered)
     }
+}
+
+/// Returns the step that would give returning visitors the difference of the largest renamed file.
+fn advise_lifetime(changed: &[ChangedFile]) -> Option<String> {
+    let largest = changed.iter().filter(|file| file.lacks_lifetime).max_by_key(|file| file.entry.tsize)?;
+    let pattern =
+        dictionary::pattern(&url(&largest.directory, &largest.entry).parse().ok()?)?.replace('\\', "");
+    Some(format!(
+        "returning visitors load renamed files such as `{pattern}` whole; if their names always change with their content, give \
+         them the header `Cache-Control: max-age=31536000, immutable` in _headers, and Chrome and Edge get only the differences"
+    ))
 }
 
 fn url(directory: &[String], file: &Entry) -> String {

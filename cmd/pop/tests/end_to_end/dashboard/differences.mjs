@@ -20,7 +20,7 @@ function edit(old, seed) {
 
 async function deploy(files) {
   rmSync("site", { recursive: true, force: true });
-  for (const [path, bytes] of Object.entries({ "/index.html": "page", "/_headers": "/pairs/*\n  Cache-Control: max-age=3600\n", ...files })) {
+  for (const [path, bytes] of Object.entries({ "/index.html": "page", "/_headers": "/*.js\n  Cache-Control: max-age=3600\n", ...files })) {
     mkdirSync(`site${path.slice(0, path.lastIndexOf("/"))}`, { recursive: true });
     writeFileSync(`site${path}`, bytes);
   }
@@ -78,19 +78,6 @@ async function deployAndRollBack(page) {
   await loadDifference(page, path(1), script(1));
 }
 
-/** A script that gets other bytes under its name is never used again, also if `fetch` has had it in between. */
-async function editInPlace(page) {
-  const path = "/_astro/page.Bx3a9_kQ.js";
-  for (const version of [0, 1, 2, 3]) {
-    const script = Buffer.from(`/* ${edit(text(6, 100000), version)} */`);
-    await deploy({ [path]: script });
-    await run(page, path, script);
-    if (version === 0) continue;
-    await page.evaluate(async (path) => (await caches.open("offline")).add(path), path);
-    if (version === 2) await run(page, path, script);
-  }
-}
-
 async function decodePairs(page) {
   const [small, usual, random] = [text(1, 16 << 10), text(2, 200000), noise(3, 100000)];
   const largest = Buffer.alloc(LARGEST, Buffer.concat([noise(4, 50000), usual]));
@@ -114,4 +101,4 @@ async function decodePairs(page) {
   }
 }
 
-await runSteps(open, deployAndRollBack, editInPlace, decodePairs);
+await runSteps(open, deployAndRollBack, decodePairs);

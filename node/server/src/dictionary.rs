@@ -17,7 +17,7 @@ use pop_units::ByteCount;
 use pop_web_rules::coding_weight;
 
 pub use self::differences::{Differences, EncodedFile, PlainHashes, StoredDictionary};
-pub use self::site_offers::{DirectoryOffers, list_directory, offer_of_site};
+pub use self::site_offers::{DirectoryOffers, list_directory, offer_of_site, split_at_hash};
 
 /// The header with which a response is offered.
 pub const USE_AS_DICTIONARY: HeaderName = HeaderName::from_static("use-as-dictionary");

@@ -182,6 +182,28 @@ fn a_site_adds_no_lifetime_and_a_deploy_names_the_rule_that_gives_one() {
 }
 
 #[test]
+fn a_deploy_names_no_rule_that_would_cover_a_file_with_a_fixed_name() {
+    let node = Node::start(&GATEWAY).unwrap();
+    for (old, new, is_advised) in [
+        ("main.Bx3a9_k1.js", "main.Bx3a9_k2.js main.css", true),
+        ("main.Bx3a9_k1.js", "main.Bx3a9_k2.js main.config.js", false),
+        ("main.Bx3a9_k1.js", "main.Bx3a9_k2.js main.d/a.js", false),
+        ("lesson-chapter1.js", "lesson-chapter1.js lesson-chapter2.js", false),
+    ] {
+        let [_, warnings] = [old, new].map(|names| {
+            let _ = fs::remove_dir_all(node.file("site"));
+            for name in names.split(' ').chain(["index.html"]) {
+                let file = node.file("site").join(name);
+                fs::create_dir_all(file.parent().unwrap()).unwrap();
+                fs::write(file, name.repeat(2000)).unwrap();
+            }
+            node.call(&["site", "deploy", HOST, "site"]).unwrap()["warnings"].to_string()
+        });
+        assert_eq!(warnings.contains("renamed files"), is_advised, "{new}: {warnings}");
+    }
+}
+
+#[test]
 fn the_only_user_of_an_application_gets_differences_of_confirmed_files() {
     let (_node, _origin, _, mut visitor) = start_zone(&["--compress", "--app"], "public, max-age=3600");
     visitor.headers = "Cookie: session=1\r\n".to_owned();

@@ -71,7 +71,8 @@ fn has_lifetime(response: &HeaderMap) -> bool {
         && !["no-store", "no-cache", "no-transform"].into_iter().any(has)
 }
 
-fn split_at_hash(name: &str) -> Option<(String, String)> {
+/// Returns the parts of a name before and after its hash.
+pub fn split_at_hash(name: &str) -> Option<(String, String)> {
     let hash = find_hash(name).filter(|_| has_ending(name))?;
     Some((name.get(..hash.start)?.to_owned(), name.get(hash.end..)?.to_owned()))
 }

@@ -1,6 +1,6 @@
 //! What a deploy changes for returning visitors. It makes the differences from the previous version, so that none of them waits.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,8 +52,8 @@ struct ChangedFile {
     /// The file that browsers have for its pattern.
     dictionary: Option<Entry>,
     difference: Option<ByteCount>,
-    /// Whether it succeeds a file with another hash in its name, and `_headers` says nothing about its lifetime.
-    lacks_lifetime: bool,
+    /// The pattern for a rule that gives it a lifetime, if it was renamed and `_headers` has no such rule.
+    missing_rule: Option<String>,
 }
 
 /// The comparison of the served version with new files.
@@ -169,8 +169,9 @@ impl Comparison<'_> {
             old.map(|old| dictionary::list_directory(&old, self.store)).transpose()?.unwrap_or_default();
         let new = dictionary::list_directory(&new, self.store)?;
         let offers = [DirectoryOffers::new(&old), DirectoryOffers::new(&new)];
+        let names: BTreeMap<&str, &Cid> = new.iter().map(|entry| (&*entry.name, &entry.cid)).collect();
         let old: HashMap<_, _> = old.into_iter().map(|entry| (entry.name, entry.cid)).collect();
-        for entry in new.into_iter().filter(|entry| old.get(&entry.name) != Some(&entry.cid)) {
+        for entry in new.iter().filter(|entry| old.get(&entry.name) != Some(&entry.cid)).cloned() {
             if self.changed.len() + self.directories > MAX_CHANGES {
                 return Ok(false);
             } else if is_directory(self.store, &entry.cid) {
@@ -189,18 +190,34 @@ impl Comparison<'_> {
                 };
                 let dictionary = before.filter(is_usable).cloned();
                 let is_renamed =
-                    own == Some(&entry) && before.is_some_and(|before| before.name != entry.name);
-                let lacks_lifetime = is_renamed && !self.has_caching_rule(&url(path, &entry));
+                    own == Some(&entry) && before.is_some_and(|before| !names.contains_key(&*before.name));
+                let lacks_rule = is_renamed && !self.has_caching_rule(&url(path, &entry));
+                let missing_rule = lacks_rule.then(|| self.exact_rule(path, &entry.name, &names)).flatten();
                 self.changed.push(ChangedFile {
                     directory: path.clone(),
                     entry,
                     dictionary,
                     difference: None,
-                    lacks_lifetime,
+                    missing_rule,
                 });
             }
         }
         Ok(true)
+    }
+
+    /// Returns the pattern of `_headers` for all versions of a file, unless it would cover one with a fixed name too.
+    fn exact_rule(&self, directory: &[String], name: &str, names: &BTreeMap<&str, &Cid>) -> Option<String> {
+        let own = dictionary::split_at_hash(name)?;
+        let (start, end) = &own;
+        let is_covered = |name: &str, cid: &Cid| name.ends_with(end) || is_directory(self.store, cid);
+        let mut similar = names.range(&**start..).take_while(|(name, _)| name.starts_with(start));
+        let is_exact = similar.all(|(name, cid)| {
+            !is_covered(name, cid) || dictionary::split_at_hash(name).as_ref() == Some(&own)
+        });
+        let start = encode_path(directory.iter().chain([start]).map(String::as_str), false);
+        is_exact.then(|| {
+            format!("{start}*{}", encode_path([end.as_str()].into_iter(), false).trim_start_matches('/'))
+        })
     }
 
     /// Returns whether the new `_headers` sets `Cache-Control` for a URL.
@@ -235,9 +252,9 @@ impl Comparison<'_> {
 
 /// Returns the step that would give returning visitors the difference of the largest renamed file.
 fn advise_lifetime(changed: &[ChangedFile]) -> Option<String> {
-    let largest = changed.iter().filter(|file| file.lacks_lifetime).max_by_key(|file| file.entry.tsize)?;
-    let pattern =
-        dictionary::pattern(&url(&largest.directory, &largest.entry).parse().ok()?)?.replace('\\', "");
+    let largest =
+        changed.iter().filter(|file| file.missing_rule.is_some()).max_by_key(|file| file.entry.tsize)?;
+    let pattern = largest.missing_rule.as_ref()?;
     Some(format!(
         "returning visitors load renamed files such as `{pattern}` whole; if their names always change with their content, give \
          them the header `Cache-Control: max-age=31536000, immutable` in _headers, and Chrome and Edge get only the differences"

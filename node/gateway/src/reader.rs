@@ -3,6 +3,7 @@
 //! A read job is a closure that reads blocks on the read pool and fails at the first missing one. It runs again when
 //! more blocks have arrived, so it must be idempotent or continue where it stopped.
 
+mod denials;
 mod head_deadline;
 mod repeat;
 pub(crate) mod request_blocks;
@@ -239,15 +240,6 @@ impl ContentReader {
         self.0.policy == RetrievalPolicy::Site
     }
 
-    /// Fails for a denied block of a site, whose visitors would take any other status for an outage. Elsewhere, that would reveal
-    /// the list to strangers.
-    pub(crate) fn check_not_denied(&self, block: &Cid) -> Result<(), HttpError> {
-        if self.is_for_site() && self.0.gateway.content.is_denied(block) {
-            return Err(HttpError::new(StatusCode::GONE, "this file was removed"));
-        }
-        Ok(())
-    }
-
     /// Returns the gateway's shared state.
     pub(crate) fn state(&self) -> &Arc<GatewayState> {
         &self.0.gateway
@@ -354,6 +346,16 @@ impl ContentReader {
             let RetrievalProgress { bytes, result } =
                 progress.as_mut().map(|progress| progress.borrow_and_update().clone()).unwrap_or_default();
             let is_wider = retrieval.as_ref().is_some_and(|retrieval| retrieval.is_wider);
+            if let Some(progress) = progress.as_ref().filter(|_| self.awaits_whole_archive()) {
+                match &result {
+                    None => {
+                        self.wait_for_archive(progress.clone(), bytes).await?;
+                        continue;
+                    }
+                    Some(Err(error)) if !is_wider => return Err(self.count_failed_retrieval(error.clone())),
+                    Some(_) => {}
+                }
+            }
             let source = match retrieval {
                 Some(retrieval) => Arc::clone(&retrieval.blocks),
                 None => self.stored_blocks(),

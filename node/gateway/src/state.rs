@@ -5,7 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use pop_server::dictionary::Differences;
 use pop_server::{
-    FilterState, GatewayMetrics, OpenConnections, Route, SendBudget, SharedLimit, SigningKeySource,
+    DenialScreen, FilterState, GatewayMetrics, OpenConnections, Route, SendBudget, SharedLimit,
+    SigningKeySource,
 };
 use pop_web_rules::ContentLists;
 
@@ -40,6 +41,8 @@ pub(crate) struct GatewayState {
     pub(crate) connections: OnceLock<OpenConnections>,
     /// The deny list and the allow list.
     pub(crate) lists: ContentLists,
+    /// Keeps files that the store refuses out of responses while they are retrieved.
+    pub(crate) screen: DenialScreen,
     /// Caches for blocks, paths, file nodes and media types.
     pub(crate) cache: ContentCache,
     pub(crate) sites: SiteCache,
@@ -67,11 +70,13 @@ impl GatewayState {
         let node = Arc::clone(&content);
         let signing_keys = SigningKeySource::new(move || node.hosts()?.signing_key_file());
         let access = router.access_sources();
+        let list = Arc::clone(&content);
         Self {
             read_pool: ReadPool::start(),
             traversals: TraversalLimits::new(),
             uploads: settings.uploads.as_ref().map(|uploads| Arc::new(UploadLimiter::new(uploads))),
             lists: ContentLists::new(settings.lists.deny.clone(), settings.lists.allow.clone()),
+            screen: DenialScreen::new(move |block| list.is_denied(block)),
             cache: ContentCache::new(),
             sites: SiteCache::new(),
             differences: router.differences(),

@@ -12,6 +12,7 @@
 //! - `filters`: one file for each check of requests or change of responses.
 //! - `access`: the guard of a host, the login page, and the end of responses whose visitor has lost the access.
 //! - `request`, `media_ranges`: what a request's head says about its visitor, host, ranges and media types.
+//! - `screen`: holds back the bytes of a response until they have passed the deny list.
 //! - `error`, `page`, `headers`: error responses, the layout of HTML pages, and common headers.
 //! - `memory`, `file_spans`: the limits for data that waits to be sent, and bodies that `sendfile` sends.
 //! - `counters`, `metrics`, `tail`, `admin`: figures of sites and zones, Prometheus metrics, the latest requests, and the listener
@@ -41,6 +42,7 @@ mod per_thread;
 mod proxy_faults;
 pub mod request;
 mod route;
+mod screen;
 mod secret_file;
 mod server;
 pub mod settings;
@@ -94,6 +96,7 @@ pub use crate::route::handler::{
 };
 pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner, is_local_host};
 pub use crate::route::{Route, Target};
+pub use crate::screen::{DenialScreen, DeniedFile, ScreenedFile};
 pub use crate::secret_file::SecretFile;
 pub use crate::server::{
     Generations, OnServed, OtherRequests, RequestHandler, ServeError, Server, begin_hand_over,

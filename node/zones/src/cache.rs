@@ -181,7 +181,7 @@ impl Cache {
             recent_files: Mutex::default(),
             flights: Flights::new(),
             private_urls: PrivateUrls::new(),
-            upstream: Upstream::new(limits, GracePeriod::open(&store.state())?),
+            upstream: Upstream::new(limits, GracePeriod::open(&store.state())?, &store),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),

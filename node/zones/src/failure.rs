@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_server::hosts::Body;
-use pop_server::{Declined, RefusedAtLimit, text_error};
+use pop_server::{Declined, DeniedFile, RefusedAtLimit, text_error};
 
 /// The `Retry-After` value for a request that a zone has rejected, in seconds.
 const RETRY_AFTER: u64 = 5;
@@ -93,5 +93,11 @@ impl Failure {
 impl From<pop_task::PoolClosed> for Failure {
     fn from(_: pop_task::PoolClosed) -> Self {
         Self::Busy
+    }
+}
+
+impl From<DeniedFile> for Failure {
+    fn from(denied: DeniedFile) -> Self {
+        Self::Denied { status: StatusCode::GONE, why: denied.to_string() }
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod endless;
 pub(crate) mod holders;
 mod relay;
 pub(crate) mod reply;
+pub(crate) mod screen;
 pub(crate) mod tunnel;
 
 use std::sync::Arc;
@@ -16,8 +17,9 @@ use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use parking_lot::RwLock;
-use pop_server::Sender;
 use pop_server::hosts::Body;
+use pop_server::{DenialScreen, Sender};
+use pop_store::Store;
 
 use self::download::{BodyEnd, BodySender, Download};
 use self::holders::Holders;
@@ -64,6 +66,8 @@ pub(crate) struct Upstream {
     pub(crate) waiting_misses: WaitingMisses,
     pub(crate) origin: Arc<OriginClient>,
     pub(crate) grace: GracePeriod,
+    pub(crate) screen: DenialScreen,
+    store: Store,
     limits: Limits,
 }
 
@@ -75,7 +79,8 @@ pub(crate) enum Upgraded {
 }
 
 impl Upstream {
-    pub(crate) fn new(limits: Limits, grace: GracePeriod) -> Self {
+    pub(crate) fn new(limits: Limits, grace: GracePeriod, store: &Store) -> Self {
+        let list = store.clone();
         let requests = FairLimiter::new(MAX_REQUESTS);
         Self {
             members: RwLock::default(),
@@ -85,6 +90,8 @@ impl Upstream {
             requests,
             burst: AtomicUsize::new(MAX_BURST),
             grace,
+            screen: DenialScreen::new(move |block| list.check_not_denied(block).is_err()),
+            store: store.clone(),
             limits,
         }
     }

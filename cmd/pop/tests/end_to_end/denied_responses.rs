@@ -1,9 +1,9 @@
-//! A zone keeps no compressed response of a denied file, whoever has compressed it.
+//! Zones and fetching gateways neither keep nor pass on a denied file, whoever has compressed or chunked it.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 
 use pop_dag::MemoryBlocks;
 use pop_dag::unixfs::{ChunkingOptions, FileInput, add_content};
@@ -77,7 +77,7 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
         assert_eq!(node.call(&["deny", &cid_of(&files[0])]).unwrap()["responses"], 1);
         assert_eq!(bodies.each_ref().map(|body| is_published(body)), [false, true], "{size}");
         assert_eq!(get("/other").head.header("cache-status"), Some("pop; hit"));
-        assert!(get("/later").body == bodies[0]);
+        assert_eq!(["/denied", "/later"].map(|path| get(path).head.status), [410; 2], "{size}");
         assert!((0..20).all(|_| !is_published(&bodies[0])), "{size}");
         is_removed.store(true, Ordering::Relaxed);
         assert_eq!(["/denied", "/later"].map(|path| get(path).head.status), [404; 2], "{size}");
@@ -85,38 +85,83 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
 }
 
 #[test]
-fn a_denied_file_is_no_hit_from_its_first_moment_until_the_denial_ends() {
+fn a_denied_file_passes_no_zone_from_its_first_moment_until_the_denial_ends() {
     let plain = |size: usize| random_bytes(size, 1);
     let origin = HttpServer::start(move |request| {
         let parts = Vec::from_iter(request.path().split('/'));
         let file = plain(parts[1].parse().unwrap());
         let (coding, body) =
             if parts[2] == "gzip" { ("Content-Encoding: gzip\r\n", gzip(&file)) } else { ("", file) };
-        Reply { headers: format!("Cache-Control: max-age=3600\r\n{coding}"), ..Reply::ok(body) }
+        let caching = if parts[2] == "private" { "no-store" } else { "max-age=3600" };
+        Reply { headers: format!("Cache-Control: {caching}\r\n{coding}"), ..Reply::ok(body) }
     });
     let origin = origin.unwrap();
     let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
     node.call(&["zone", "add", "a.test", "--origin", &origin.url()]).unwrap();
     node.call(&["zone", "add", "shared.test", "--origin", &origin.url(), "--share"]).unwrap();
-    let is_hit = |host: &str, path: &str| {
-        let sent = http::send_to_host(node.gateway().unwrap(), host, path, "Accept-Encoding: gzip\r\n");
-        let head = sent.unwrap().read_response().unwrap().head;
-        assert_eq!(head.status, 200, "{host}{path}");
-        head.header("cache-status") == Some("pop; hit")
+    let status = |host: &str, path: &str, line: &str| {
+        let lines = format!("Accept-Encoding: gzip\r\n{line}");
+        let sent = http::send_to_host(node.gateway().unwrap(), host, path, &lines);
+        let response = sent.unwrap().read_response().unwrap();
+        assert!(response.is_complete, "{host}{path} {line}");
+        response.head.status
     };
     for size in [5000, 300_000] {
         let cid = cid_of(&plain(size));
-        let paths = ["gzip", "plain"].map(|coding| format!("/{size}/{coding}"));
+        let paths = ["gzip", "plain", "private"].map(|kind| format!("/{size}/{kind}"));
         let urls = || {
             ["a.test", "shared.test"].into_iter().flat_map(|host| paths.iter().map(move |path| (host, path)))
         };
         node.call(&["deny", &cid]).unwrap();
         for (host, path) in urls() {
-            assert_eq!([(); 20].map(|()| is_hit(host, path)), [false; 20], "{host}{path}");
+            let lines = ["Range: bytes=5-99\r\n", "", "", "Authorization: Bearer 1\r\n"];
+            assert_eq!(lines.map(|line| status(host, path, line)), [410; 4], "{host}{path}");
         }
         node.call(&["deny", "rm", &cid]).unwrap();
-        for (host, path) in urls() {
-            assert_eq!([(); 2].map(|()| is_hit(host, path)), [false, true], "{host}{path}");
+        assert!(urls().all(|(host, path)| status(host, path, "") == 200));
+    }
+}
+
+#[test]
+fn a_large_file_that_the_node_never_had_is_broken_off_once_and_then_refused() {
+    let file = random_bytes(3 * MIB, 1);
+    let cid = cid_of(&file);
+    let headers = "Cache-Control: max-age=3600\r\nETag: \"1\"\r\n";
+    let origin = HttpServer::start(move |_| Reply { headers: headers.to_owned(), ..Reply::ok(file.clone()) });
+    let origin = origin.unwrap();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["zone", "add", "a.test", "--origin", &origin.url()]).unwrap();
+    node.call(&["deny", &cid]).unwrap();
+    let get = |path: &str, lines: &str| {
+        http::send_to_host(node.gateway().unwrap(), "a.test", path, lines).unwrap().read_response().unwrap()
+    };
+    let first = get("/file", "");
+    assert!(first.body.len() < 2 * MIB, "{} bytes", first.body.len());
+    for (path, lines) in [("/file", ""), ("/file", "Range: bytes=2500000-\r\n"), ("/file?again", "")] {
+        assert_eq!(get(path, lines).head.status, 410, "{path} {lines}");
+    }
+}
+
+#[test]
+fn a_gateway_passes_on_no_denied_file_that_it_fetches_in_other_chunks() {
+    let provider = Node::start(&["--price", "0 FIL/GiB", "--chain-listen", "127.0.0.1:0"]).unwrap();
+    let node =
+        Node::join(&provider, &["--gateway-listen", "127.0.0.1:0", "--gateway-fetch", "free"]).unwrap();
+    node.wait_for_peer(&provider).unwrap();
+    for (seed, (size, is_denied)) in (0..).zip([(300_000, true), (3 * MIB, true), (3 * MIB, false)]) {
+        let file = random_bytes(size, seed);
+        if is_denied {
+            std::fs::write(node.file("file"), &file).unwrap();
+            node.call(&["add", "file", "--cache-rf", "0"]).unwrap();
+            node.call(&["deny", &cid_of(&file)]).unwrap();
+        }
+        std::fs::write(provider.file("file"), &file).unwrap();
+        let added = provider.call(&["add", "file", "--chunker", "size-100000", "--cache-rf", "0"]).unwrap();
+        for query in ["", "?format=tar", "?format=car", ""] {
+            let url = format!("/ipfs/{}/file{query}", added["root"].as_str().unwrap());
+            let response = http::get(node.gateway().unwrap(), &url).unwrap();
+            assert_eq!(response.body.len() < 5000, is_denied, "{url}: {}", response.head.status);
+            assert!(is_denied || !query.is_empty() || response.body == file, "{url}");
         }
     }
 }
@@ -162,15 +207,16 @@ fn a_file_that_a_zone_has_in_other_chunks_is_dropped() {
     let encodings: [&[&str]; 3] =
         [&["--preserve"], &["--profile", "unixfs-v0-2015"], &["--chunker", "size-4096"]];
     for (seed, flags) in (0..).zip(encodings) {
-        let is_hit = || {
+        let get = || {
             let sent = http::send_to_host(node.gateway().unwrap(), "a.test", &format!("/{seed}"), "");
-            sent.unwrap().read_response().unwrap().head.header("cache-status") == Some("pop; hit")
+            sent.unwrap().read_response().unwrap().head
         };
+        let is_hit = || get().header("cache-status") == Some("pop; hit");
         wait_for("a hit", TIMEOUT, || Ok(is_hit().then_some(()))).unwrap();
         std::fs::write(node.file("file"), file(seed)).unwrap();
         let added = node.call(&[&["add", "file", "--cache-rf", "0"], flags].concat()).unwrap();
         node.call(&["deny", added["entries"][0]["cid"].as_str().unwrap()]).unwrap();
-        assert_eq!([is_hit(), is_hit()], [false; 2], "{flags:?}");
+        assert_eq!([get().status, get().status], [410; 2], "{flags:?}");
     }
 }
 
@@ -211,7 +257,7 @@ fn a_compressed_body_is_published_once_it_has_passed_the_list() {
 }
 
 #[test]
-fn a_client_that_joins_a_denied_response_on_its_way_gets_no_hit() {
+fn no_client_gets_a_byte_of_a_denied_response_that_is_on_its_way() {
     let plain = random_bytes(50_000, 1);
     let body = gzip(&plain);
     let origin = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -222,23 +268,24 @@ fn a_client_that_joins_a_denied_response_on_its_way_gets_no_hit() {
     let head =
         "HTTP/1.1 200 OK\r\nCache-Control: max-age=3600\r\nContent-Encoding: gzip\r\nConnection: close";
     let begin = [format!("{head}\r\nContent-Length: {}\r\n\r\n", body.len()).as_bytes(), first].concat();
-    let answer = std::thread::spawn(move || {
+    let (sender, begun) = mpsc::channel();
+    std::thread::spawn(move || {
         let asks_for_file = |stream: &_| {
             BufReader::new(stream).lines().next().is_some_and(|line| line.unwrap().contains("/file"))
         };
-        let mut stream = origin.incoming().flatten().find(asks_for_file).unwrap();
-        stream.write_all(&begin).unwrap();
-        stream
+        for mut stream in origin.incoming().flatten().filter(asks_for_file) {
+            stream.write_all(&begin).unwrap();
+            sender.send(stream).unwrap();
+        }
     });
     node.call(&["zone", "add", "a.test", "--origin", &url]).unwrap();
-    let begin_get = || {
-        let sent =
-            http::send_to_host(node.gateway().unwrap(), "a.test", "/file", "Accept-Encoding: gzip\r\n");
-        let mut connection = sent.unwrap();
-        let head = http::ResponseHead::parse(&connection.read_first_bytes().unwrap()).unwrap().0;
-        (head.header("cache-status").unwrap().to_owned(), connection)
+    let send = || {
+        http::send_to_host(node.gateway().unwrap(), "a.test", "/file", "Accept-Encoding: gzip\r\n").unwrap()
     };
-    let [(own, _first), (joined, _second)] = [(); 2].map(|()| begin_get());
-    assert!(own.contains("fwd=uri-miss") && joined.contains("collapsed"), "{own}, {joined}");
-    answer.join().unwrap().write_all(last).unwrap();
+    let own = send();
+    let mut stream = begun.recv_timeout(TIMEOUT).unwrap();
+    let joined = send();
+    stream.write_all(last).unwrap();
+    begun.recv_timeout(TIMEOUT).unwrap().write_all(last).unwrap();
+    assert_eq!([own, joined].map(|sent| sent.read_response().unwrap().head.status), [410; 2]);
 }

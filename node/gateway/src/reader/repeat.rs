@@ -26,7 +26,7 @@ pub(super) struct RepeatState {
     unread: Mutex<Option<Range<u64>>>,
     latest: Mutex<Option<Arc<Retrieval>>>,
     /// Whether the body cannot continue in windows.
-    must_fit: AtomicBool,
+    pub(super) must_fit: AtomicBool,
 }
 
 impl RepeatState {

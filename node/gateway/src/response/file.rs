@@ -1,13 +1,16 @@
 //! File responses, and responses with the target of a symlink.
 
 use std::borrow::Cow;
+use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
 
 use axum::body::Body;
+use futures::TryStreamExt;
 use http::{HeaderValue, Response, StatusCode, header};
+use pop_dag::hash::sha256;
 use pop_dag::{Buf, Cid, unixfs};
-use pop_server::{FileSpans, HttpError};
+use pop_server::{Encoding, FileSpans, HttpError, ScreenedFile};
 use pop_units::{ByteCount, name};
 
 use super::content_range::ContentRange;
@@ -72,16 +75,22 @@ pub(crate) async fn respond(
         range.range.start == 0 && !request.is_head(),
     )
     .await?;
+    let needs_screen = reader.needs_screen(&resolved.cid);
     // The type of a file whose beginning is missing is only a guess.
-    let sent = known_content_type(request, resolved, &reader, &overrides).is_ok().then(|| SentFile {
-        key: None,
-        cid: resolved.cid,
-        size: ByteCount::new(size),
-        path: resolved.roots.clone(),
-        retrieval: Some(Box::new(reader.request().clone())),
-    });
+    let sent =
+        (!needs_screen && known_content_type(request, resolved, &reader, &overrides).is_ok()).then(|| {
+            SentFile {
+                key: None,
+                cid: resolved.cid,
+                size: ByteCount::new(size),
+                path: resolved.roots.clone(),
+                retrieval: Some(Box::new(reader.request().clone())),
+            }
+        });
     let content = if request.is_head() {
         Body::empty()
+    } else if needs_screen {
+        Box::pin(screened_body(resolved.cid, reader, &range.range, size)).await?
     } else {
         file_body(resolved.cid, reader, &range.range, size, request.spans.as_ref()).await?
     };
@@ -189,6 +198,26 @@ pub(crate) async fn file_body(
         1 => Ok(Body::from(pieces.remove(0))),
         _ => Ok(Body::from(Buf::from(pieces.concat()))),
     }
+}
+
+/// Like [`file_body`], but only with bytes that have passed the deny list.
+async fn screened_body(
+    cid: Cid,
+    reader: ContentReader,
+    range: &Range<u64>,
+    size: u64,
+) -> Result<Body, HttpError> {
+    let file = ScreenedFile {
+        url: sha256(&cid.to_bytes()),
+        validator: None,
+        size: Some(size),
+        part: (*range != (0..size)).then(|| range.clone()),
+        encoding: Encoding::Identity,
+    };
+    let body = file_body(cid, reader.clone(), range, size, None).await?;
+    let body = reader.state().screen.screen(file, body).await;
+    let body = body.map_err(|denied| HttpError::new(StatusCode::GONE, denied.to_string()))?;
+    Ok(Body::from_stream(body.into_data_stream().try_filter(|data| ready(!data.is_empty()))))
 }
 
 /// Responds with the target of a symlink, which is not followed.

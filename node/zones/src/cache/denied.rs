@@ -1,5 +1,5 @@
-//! The deny list and responses that are compressed or stored in several parts. A denial names a whole plain file, so the store cannot
-//! refuse these itself.
+//! The deny list and stored responses that are compressed or in several parts. A denial names a whole plain file, so the store cannot
+//! find these itself. They may be older than the denial, or have arrived in parts that the screen could not recognize.
 //!
 //! While the list has entries, a complete response is decoded before its first hit, or in the background if that is earlier.
 
@@ -10,11 +10,11 @@ use std::sync::atomic::Ordering;
 
 use http::HeaderMap;
 use parking_lot::Mutex;
+use pop_dag::Cid;
 use pop_dag::hash::{Digest, sha256};
-use pop_dag::unixfs::{self, ChunkingOptions, FileInput, FileReader};
-use pop_dag::{Block, BlockSink, Cid, SinkError};
-use pop_server::Encoding;
-use pop_store::{ObjectBody, Store};
+use pop_dag::unixfs::FileReader;
+use pop_server::{DeniedFile, Encoding};
+use pop_store::ObjectBody;
 use pop_units::ByteCount;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -23,8 +23,9 @@ use crate::cache::Cache;
 use crate::key::Key;
 use crate::rules::freshness::Refusal;
 use crate::storage::entry::Entry;
+use crate::upstream::screen::whole_file;
 
-/// The number of plain bytes of a response that are checked. A small body can decode to any size.
+/// The number of bytes of a response that are checked, which its first hit may wait for.
 const MAX_CHECKED: ByteCount = ByteCount::MIB.saturating_mul(256);
 /// The number of keys that wait for their check. Beyond it, all responses are checked.
 const MAX_UNCHECKED: usize = 100_000;
@@ -50,18 +51,10 @@ struct CheckedBody {
     version: u64,
 }
 
-/// A sink that keeps nothing, and fails at the first denied block.
-struct DenialCheck<'a> {
-    store: &'a Store,
-    is_denied: bool,
-    /// The number of bytes of all blocks.
-    size: u64,
-}
-
 /// What a search for denied responses has done.
 #[derive(Debug, Default)]
 pub struct DenialSearch {
-    /// The number of plain bytes that it has checked.
+    /// The number of bytes that it has checked.
     pub checked: u64,
     /// The number of responses that it has removed.
     pub responses: u64,
@@ -74,9 +67,6 @@ pub(crate) enum Unchecked {
     All,
     Keys(HashSet<Key>),
 }
-
-/// A reader that ends at its first error. Clients accept a compressed file with other bytes behind it.
-struct UntilError<R>(R);
 
 impl DenialChecks {
     pub(crate) fn new() -> Self {
@@ -116,19 +106,6 @@ impl Cache {
             .is_none_or(|body| self.denials.results.get(&body) == Some(false))
     }
 
-    /// Returns whether a body has yet to pass the list. Until then it is only a response on its way, which other clients may join.
-    pub(super) fn is_unchecked(&self, entry: &Entry) -> bool {
-        let parts = &entry.parts;
-        // In the order of the states, so that a body that moves on meanwhile is seen in one of them.
-        let is_arriving = || parts.state.lock().is_arriving();
-        let has_passed = |(body, _)| self.denials.results.get(&body) == Some(false);
-        self.store.has_denials()
-            && (is_arriving()
-                || parts.awaits_commit()
-                || parts.is_dropped.load(Ordering::Relaxed)
-                || !self.body_to_check(entry).is_none_or(has_passed))
-    }
-
     /// Returns whether a body may be a denied file in compressed form. [`Self::drop_if_denied`] then publishes it.
     pub(super) fn defer_publication(&self, entry: &Entry) -> bool {
         let is_deferred =
@@ -154,10 +131,10 @@ impl Cache {
         for entry in self.entries.load(key).iter().take_while(|_| !self.stop.is_cancelled()) {
             let Some((body, roots)) = self.body_to_check(entry) else { continue };
             let is_denied = self.denials.results.get(&body).or_else(|| {
-                let check = self.decode(entry, body.encoding, &roots)?;
-                search.checked += check.size;
-                self.denials.results.insert(body, check.is_denied);
-                Some(check.is_denied)
+                let checked = self.decode(entry, &roots)?;
+                search.checked += checked.unwrap_or(0);
+                self.denials.results.insert(body, checked.is_err());
+                Some(checked.is_err())
             });
             if is_denied == Some(true) {
                 self.refuse(entry);
@@ -184,12 +161,12 @@ impl Cache {
             changed.await;
         }
         let Some((body, roots)) = self.body_to_check(entry) else { return Some(false) };
-        let (cache, entry, encoding) = (Arc::clone(self), Arc::clone(entry), body.encoding);
+        let (cache, entry) = (Arc::clone(self), Arc::clone(entry));
         let decode = async {
             let permit = Arc::clone(&self.denials.decoders).acquire_owned().await.map_err(drop)?;
             let decode = move || {
                 let _permit = permit;
-                cache.decode(&entry, encoding, &roots).map(|check| check.is_denied)
+                cache.decode(&entry, &roots).map(|checked| checked.is_err())
             };
             self.pool.run(decode).await.ok().flatten().ok_or(())
         };
@@ -221,8 +198,8 @@ impl Cache {
         Some(CheckedBody { id, encoding, version: self.entries.objects.withheld_version() })
     }
 
-    /// Returns `None` if a ref was evicted. Blocks the thread.
-    fn decode(&self, entry: &Entry, encoding: Encoding, roots: &[Cid]) -> Option<DenialCheck<'_>> {
+    /// Returns the number of bytes that have passed, or `None` if a ref was evicted. Blocks the thread.
+    fn decode(&self, entry: &Entry, roots: &[Cid]) -> Option<Result<u64, DeniedFile>> {
         // An eviction would look like the end of the file.
         let _guards = Vec::from_iter(roots.iter().map(|root| self.store.protect(root)));
         let small = entry.parts.small.as_ref().map_or(&[][..], |body| &body.data);
@@ -230,26 +207,7 @@ impl Cache {
         for root in roots {
             body = Box::new(body.chain(FileReader::open(root, &self.store).ok()?));
         }
-        let mut plain = UntilError(encoding.decoder(body)).take(MAX_CHECKED.get());
-        let mut check = DenialCheck { store: &self.store, is_denied: false, size: 0 };
-        let input = FileInput { reader: &mut plain, name: None, size: None };
-        // Only the sink can fail.
-        let _ = unixfs::add_content(input, &ChunkingOptions::default(), &mut check, &mut |_| {});
-        Some(check)
-    }
-}
-
-impl<R: Read> Read for UntilError<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        Ok(self.0.read(buffer).unwrap_or(0))
-    }
-}
-
-impl BlockSink for DenialCheck<'_> {
-    fn accept(&mut self, block: Block) -> Result<(), SinkError> {
-        let checked = self.store.check_not_denied(block.cid());
-        self.size += ByteCount::of(block.data()).get();
-        self.is_denied |= checked.is_err();
-        checked.map_err(SinkError::new)
+        let file = whole_file(entry.key, &entry.headers(), entry.parts.state.lock().size);
+        Some(self.upstream.screen.check_stored(file, &mut body.take(MAX_CHECKED.get())))
     }
 }

@@ -81,7 +81,7 @@ impl Filler {
                 self.keep_sent();
             }
             // The leaves of a slice are worth keeping, but a smaller body is stored whole or not at all.
-            let is_lost = result == Err(Failure::Gone)
+            let is_lost = matches!(result, Err(Failure::Gone | Failure::Denied { .. }))
                 || (result.is_err() && !self.has_slices() && !self.leaves.is_empty());
             if result.is_err() && !is_lost && !self.leaves.is_empty() {
                 let _ = self.submit().await;

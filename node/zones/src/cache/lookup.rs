@@ -203,7 +203,7 @@ impl<'a> Lookup<'a> {
         };
         let is_partial = !is_covered || (is_far && !ignores_ranges);
         self.trace.storage = Storage::Stored;
-        if self.waits > 0 || self.cache.is_unchecked(entry) {
+        if self.waits > 0 {
             self.trace.forward.get_or_insert(ForwardReason::UriMiss);
             self.trace.supplier = if is_partial { Supplier::default() } else { Supplier::OtherFetch };
         }

@@ -38,7 +38,7 @@ impl Handler {
                     let (holder, response) = passed.map_err(|_| failure)?;
                     let mut reply = upstream.member_reply(request, &request.method, response, holder);
                     reply.body.upload = body;
-                    return Ok(reply.into_response());
+                    return Ok(Box::pin(upstream.screen(request, reply)).await?.into_response());
                 }
             }
         }

@@ -106,7 +106,7 @@ pub(crate) fn is_open_stream(headers: &HeaderMap) -> bool {
 }
 
 /// Returns whether a body begins at the time of its request, like that of a camera, or of a radio with Icecast's headers.
-pub(super) fn is_live(headers: &HeaderMap) -> bool {
+pub(crate) fn is_live(headers: &HeaderMap) -> bool {
     is_open_stream(headers) || headers.keys().any(|name| name.as_str().starts_with("icy-"))
 }
 

@@ -11,6 +11,7 @@ use http::{HeaderMap, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body as _, Frame};
 use pop_server::hosts::Body;
+use pop_server::{DenialScreen, DeniedFile, ScreenedFile};
 use pop_units::ByteCount;
 use pop_web_rules::BodyKey;
 use tokio::time::{Instant, timeout_at};
@@ -107,6 +108,14 @@ impl Download {
             self.unread = key.apply(offset, &self.unread);
             self.cipher = Some((key, offset.saturating_add(ByteCount::of(&self.unread).get())));
         }
+    }
+
+    /// Passes a body that is still unread through a screen.
+    pub(super) async fn screen(&mut self, screen: &DenialScreen, file: ScreenedFile) -> Result<(), Failure> {
+        if !self.body.is_end_stream() {
+            self.body = screen.screen(file, std::mem::take(&mut self.body)).await?;
+        }
+        Ok(())
     }
 
     /// Replaces a body that was read to its end.
@@ -273,6 +282,9 @@ impl BodySender {
 
     /// Counts the failure of a body, and returns it. After that of a member, another source is worth a try, as after a cut.
     fn on_failure(&self, failure: Failure) -> Failure {
+        if matches!(failure, Failure::Denied { .. }) {
+            return failure;
+        }
         let Some(member) = self.member else {
             self.zone.counters.count_origin(|counts| counts.origin_errors += 1);
             self.zone.state.cuts_in_a_row.fetch_add(1, Ordering::Relaxed);
@@ -285,6 +297,9 @@ impl BodySender {
 
 /// Returns the failure for the error of a body.
 fn to_failure(error: &(dyn Error + 'static)) -> Failure {
+    if let Some(denied) = find_cause::<DeniedFile>(error) {
+        return (*denied).into();
+    }
     if find_cause(error) == Some(&Failure::WrongDigest) { Failure::WrongDigest } else { Failure::WrongLength }
 }
 

@@ -41,7 +41,9 @@ impl Upstream {
     /// that nobody stores would depend on them for nothing.
     pub(crate) async fn relay(&self, request: &ZoneRequest, body: Body) -> Result<Reply, Failure> {
         let _permit = self.admit(request)?;
-        Exchange::new(self, request, request.method.clone(), None, body_of(request, body)).run().await
+        let reply =
+            Exchange::new(self, request, request.method.clone(), None, body_of(request, body)).run().await?;
+        self.screen(request, reply).await
     }
 
     /// Sends a `GET` or `HEAD` with further headers, first to the members that may have stored its response.
@@ -54,10 +56,11 @@ impl Upstream {
         let _permit = self.admit(request)?;
         let mut exchange = Exchange::new(self, request, method, Some(&extra), RequestBody::default());
         let owners = exchange.members().before;
-        match Box::pin(exchange.ask_members(owners, MAX_TRIED)).await {
-            Some(reply) => Ok(reply),
-            None => Box::pin(exchange.run()).await,
-        }
+        let reply = match Box::pin(exchange.ask_members(owners, MAX_TRIED)).await {
+            Some(reply) => reply,
+            None => Box::pin(exchange.run()).await?,
+        };
+        self.screen(request, reply).await
     }
 }
 

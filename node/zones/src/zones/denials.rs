@@ -44,7 +44,7 @@ impl Zones {
     }
 
     /// Durably removes the compressed responses of denied files. Decodes all compressed responses, tells `on_progress` the
-    /// number of their plain bytes so far, and blocks the thread.
+    /// number of their bytes so far, and blocks the thread.
     ///
     /// # Errors
     /// The store fails.

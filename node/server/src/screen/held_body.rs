@@ -1,0 +1,119 @@
+//! A body that lags one chunk behind its sender, so that its bytes have passed the recognizer when they leave.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::OptionFuture;
+use futures::{FutureExt, StreamExt, stream};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use pop_units::ByteCount;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::DeniedFile;
+use super::recognizer::{CHUNK, Recognizer};
+use crate::hosts::Body;
+
+/// The number of bytes that are held back: a chunk, which compression can make slightly larger.
+const LAG: u64 = CHUNK + (64 << 10);
+/// The number of bytes that are decoded at once.
+const PIECE: usize = 8 << 10;
+/// The number of bytes that are hashed before other tasks get the thread.
+const TURN: u64 = 256 << 10;
+
+struct HeldBody {
+    body: Body,
+    /// `None` once the body has passed.
+    recognizer: Option<Recognizer>,
+    hold: Duration,
+    /// The data, with the time at which it leaves unchecked.
+    held: VecDeque<(Instant, Bytes)>,
+    held_size: u64,
+    /// The trailers or the error that follow the data.
+    last: Option<Result<Frame<Bytes>, BodyError>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum BodyError {
+    #[error("the body is denied")]
+    Denied(#[from] DeniedFile),
+    #[error("the body has failed")]
+    Failed(#[from] axum::Error),
+}
+
+/// See [`super::DenialScreen::screen`].
+pub(super) async fn open(recognizer: Recognizer, body: Body, hold: Duration) -> Result<Body, DeniedFile> {
+    let recognizer = Some(recognizer);
+    let held = HeldBody { body, recognizer, hold, held: VecDeque::new(), held_size: 0, last: None };
+    let next =
+        |mut held: HeldBody| async { Ok::<_, BodyError>(held.next().await?.map(|frame| (frame, held))) };
+    let mut frames = stream::try_unfold(held, next).boxed().peekable();
+    let is_held = |frame: &Result<Frame<Bytes>, BodyError>| {
+        frame.as_ref().is_ok_and(|frame| frame.data_ref().is_some_and(Bytes::is_empty))
+    };
+    let _ = timeout(hold, async { while Pin::new(&mut frames).next_if(is_held).await.is_some() {} }).await;
+    match Pin::new(&mut frames).peek().now_or_never().flatten() {
+        Some(Err(BodyError::Denied(denied))) => Err(*denied),
+        Some(_) | None => Ok(Body::new(StreamBody::new(frames))),
+    }
+}
+
+impl HeldBody {
+    async fn next(&mut self) -> Result<Option<Frame<Bytes>>, BodyError> {
+        let mut is_due = false;
+        if self.recognizer.is_some() && !self.has_surplus() {
+            let due = OptionFuture::from(self.held.front().map(|(due, _)| sleep_until(*due)));
+            tokio::select! {
+                biased;
+                frame = self.body.frame() => self.on_frame(frame).await?,
+                Some(()) = due => is_due = true,
+            }
+        }
+        if self.recognizer.is_some() && !self.has_surplus() && !is_due {
+            return Ok(Some(Frame::data(Bytes::new())));
+        }
+        if let Some((_, data)) = self.held.pop_front() {
+            self.held_size -= ByteCount::of(&data).get();
+            return Ok(Some(Frame::data(data)));
+        }
+        match self.last.take() {
+            Some(last) => last.map(Some),
+            None => Ok(self.body.frame().await.transpose()?),
+        }
+    }
+
+    /// Returns whether the oldest data is so far behind that its chunk has passed.
+    fn has_surplus(&self) -> bool {
+        self.held.front().is_some_and(|(_, data)| self.held_size - ByteCount::of(data).get() >= LAG)
+    }
+
+    async fn on_frame(&mut self, frame: Option<Result<Frame<Bytes>, axum::Error>>) -> Result<(), BodyError> {
+        let Some(recognizer) = &mut self.recognizer else { return Ok(()) };
+        match frame.map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) => {
+                for piece in data.chunks(PIECE) {
+                    let turn = recognizer.checked() / TURN;
+                    recognizer.push(piece)?;
+                    if recognizer.checked() / TURN != turn {
+                        tokio::task::yield_now().await;
+                    }
+                }
+                self.held_size += ByteCount::of(&data).get();
+                self.held.extend((!data.is_empty()).then(|| (Instant::now() + self.hold, data)));
+                if recognizer.is_complete() != Some(true) {
+                    return Ok(());
+                }
+            }
+            // The held bytes can never pass. Without a length, the caller may take the error for the end.
+            Some(Err(error)) if recognizer.is_complete().is_some() => return Err(error.into()),
+            Some(Err(error)) => self.last = Some(Err(error.into())),
+            Some(Ok(Err(trailers))) => self.last = Some(Ok(trailers)),
+            None => self.body = Body::empty(),
+        }
+        recognizer.finish()?;
+        self.recognizer = None;
+        Ok(())
+    }
+}

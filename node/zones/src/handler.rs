@@ -1,9 +1,10 @@
-//! The handler of a zone: sends requests through the cache or past it, invalidates URLs, and reports what it has done.
+//! The handler of a zone: sends requests through the cache or past it, and reports what it has done.
 
 mod admission;
 mod comparison;
 mod dictionary;
 mod hit;
+mod invalidation;
 mod outage_page;
 mod purge_request;
 mod relay;
@@ -18,9 +19,8 @@ use futures::future::{BoxFuture, OptionFuture};
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Body as _;
-use pop_api_error::ApiError;
 use pop_server::dictionary::StoredDictionary;
-use pop_server::hosts::{Body, PurgeScope};
+use pop_server::hosts::Body;
 use pop_server::{ForwardReason, HandlerContext, HitSource, HostHandler, LoginChallenge, MissCause};
 
 use self::relay::ClientEncoding;
@@ -33,8 +33,6 @@ use crate::mirror::handler as mirror;
 use crate::mirror::handler::reads::MirrorReads;
 use crate::protection::BudgetPermit;
 use crate::request::{MEMBER_HEADER, WEB_SOCKET, ZoneRequest, ask_for_upgrade};
-use crate::rules::signature;
-use crate::storage::purge;
 use crate::upstream::holders::{PASS_HEADER, PassKind, UNSENT};
 use crate::upstream::reply::Reply;
 use crate::upstream::{FAILED, HIT, OPEN_END, PASSED, STALE, STORED, Upgraded};
@@ -100,6 +98,7 @@ impl Handler {
                     request.is_read_with_body = true;
                     request.headers.extend(length.map(|length| (header::CONTENT_LENGTH, length)));
                 }
+                PassKind::Uncached(id) => request.uncached_at = self.cache.upstream.holders.number(id),
                 PassKind::Plain | PassKind::ReadWithBody | PassKind::Upgrade(_) => {}
             }
             let method = request.method.clone();
@@ -274,6 +273,9 @@ impl Handler {
     ) -> Result<Response<Body>, Failure> {
         relay::restore_stored_tag(&self.cache, request).await;
         let body = relay::buffer_upload(&self.cache, request, body).await?;
+        let is_change = !request.method.is_safe() && self.zone.source.as_mirror().is_none();
+        request.is_uncached_change =
+            is_change && self.zone.is_remote() && !self.cache.entries.contains(&request.key);
         let reply = if request.headers.contains_key(header::UPGRADE) {
             match Box::pin(upgrade::open(&self.cache, request, body)).await? {
                 Upgraded::Yes(response) => return Ok(response),
@@ -282,70 +284,10 @@ impl Handler {
         } else {
             Reply::paid_with(budget, pin!(self.cache.upstream.relay(request, body))).await?
         };
-        if !request.method.is_safe() && self.zone.source.as_mirror().is_none() && reply.status.as_u16() < 400
-        {
-            let named = [header::LOCATION, header::CONTENT_LOCATION]
-                .map(|name| reply.headers.get(name)?.to_str().ok());
-            let named =
-                named.into_iter().flatten().filter(|target| target.starts_with(self.zone.config.path()));
-            // Another member may have a rule that ignores other parameters.
-            let stored = |target: &str| [self.zone.stored_target(target.to_owned()), target.to_owned()];
-            // S3 completes the upload of an object at its URL with a query.
-            let object = request.is_s3_request().then(|| request.target.path());
-            let mut targets: Vec<_> =
-                named.chain([request.target.as_str()]).chain(object).flat_map(stored).collect();
-            targets.dedup();
-            let (alias, now) = (request.alias.clone(), self.cache.records.now());
-            let drop_here = |target: String| {
-                let key =
-                    if request.target == *target { request.key } else { self.zone.key(&alias, &target) };
-                (self.cache.entries.invalidate(&key, now), target)
-            };
-            let targets: Vec<_> = targets.into_iter().map(drop_here).collect();
-            let purged = s3_scope(request);
-            // The holder tells the others.
-            let may_be_stored = || {
-                targets.iter().any(|(was_here, _)| *was_here)
-                    || !self.cache.upstream.members_with_copies(&self.zone, &request.key).is_empty()
-            };
-            if !reply.is_from_member() && (purged.is_some() || may_be_stored()) {
-                let awaits_members = self.zone.behaviour.awaits_invalidation;
-                // A task finishes this even if the client leaves.
-                let (done, finished) = tokio::sync::oneshot::channel::<()>();
-                Arc::clone(&self.cache).spawn(async move {
-                    let invalidate = |(was_here, target)| self.invalidate(&alias, target, was_here);
-                    futures::future::join_all(targets.into_iter().map(invalidate)).await;
-                    if let Some(scope) = purged {
-                        self.purge_objects(&scope).await;
-                    }
-                    drop(done);
-                });
-                OptionFuture::from(awaits_members.then_some(finished)).await;
-            }
+        if is_change && reply.status.as_u16() < 400 {
+            OptionFuture::from(self.invalidate_after(request, &reply)).await;
         }
         Ok(reply.into_response())
-    }
-
-    /// Drops a URL on the other members. If it may have been stored, a purge carries that through crashes and to absent members.
-    async fn invalidate(&self, alias: &str, target: String, was_here: bool) {
-        let key = self.zone.key(alias, &target);
-        let was_elsewhere = !self.cache.upstream.invalidate(&self.zone, alias, &target).await;
-        // In the meantime, this node may have got a copy.
-        if (self.cache.entries.invalidate(&key, self.cache.records.now()) || was_here || was_elsewhere)
-            && let Err(error) = purge::record_url(&self.cache.records, &self.zone.config, &target).await
-        {
-            tracing::warn!(error = %error, "cannot record an invalidation");
-        }
-    }
-
-    /// Purges what an S3 client has changed, and waits until the connected members have done so.
-    async fn purge_objects(&self, scope: &PurgeScope) {
-        let records = &self.cache.records;
-        if let Err(ApiError(error)) = purge::record(records, &self.zone.config, scope).await {
-            tracing::warn!(error = error.message, "cannot purge what an S3 client has changed");
-            return;
-        }
-        records.replicated().await;
     }
 }
 
@@ -404,18 +346,6 @@ impl HostHandler for Handler {
             }
         })
     }
-}
-
-/// Returns the purge for a change by an S3 client, in a zone where such clients read from the cache. Their queries cannot be
-/// listed: the SDK for Go reads an object with `?x-id=GetObject`, and each presigned URL has its own.
-fn s3_scope(request: &ZoneRequest) -> Option<PurgeScope> {
-    if !request.is_s3_request() || request.zone.behaviour.passes_s3_clients {
-        return None;
-    }
-    let path = request.target.path().to_owned();
-    // `DeleteObjects` has the URL of the bucket, and names the objects only in its body.
-    let is_for_bucket = signature::has_parameter(request.target.query(), "delete");
-    Some(if is_for_bucket { PurgeScope::Prefix(path) } else { PurgeScope::Path(path) })
 }
 
 /// Returns the response for a member, which says how it was made.

@@ -62,6 +62,10 @@ pub(crate) struct ZoneRequest {
     pub(crate) is_bypass: bool,
     /// Whether it is a `GET` or `HEAD` whose body is forwarded.
     pub(crate) is_read_with_body: bool,
+    /// Whether it is a change for a holder, and this node had nothing stored for its URL.
+    pub(crate) is_uncached_change: bool,
+    /// The member that has sent it as such a change.
+    pub(crate) uncached_at: Option<u32>,
     pub(crate) login: Option<Login>,
     /// Whether its name has a protection that the zone lacks, as below a wildcard. Its body is then never published.
     pub(crate) has_private_name: bool,
@@ -259,6 +263,8 @@ impl ZoneRequest {
             client: None,
             as_sent: AsSent::default(),
             is_read_with_body: false,
+            is_uncached_change: false,
+            uncached_at: None,
             permit: OnceLock::new(),
             burst_permit: OnceLock::new(),
             was_sent: AtomicBool::new(false),

@@ -11,8 +11,8 @@ pub(crate) mod reply;
 pub(crate) mod screen;
 pub(crate) mod tunnel;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
@@ -59,6 +59,8 @@ const MAX_REQUESTS: usize = 1536;
 pub(crate) struct Upstream {
     pub(crate) members: RwLock<Option<Arc<dyn Members>>>,
     pub(crate) holders: Holders,
+    /// The ID by which the members know this node.
+    pub(crate) own_id: OnceLock<Arc<str>>,
     /// The requests that wait for a response from here, or store one.
     pub(crate) requests: FairLimiter,
     /// The number of misses of a zone that begin at once.
@@ -85,6 +87,7 @@ impl Upstream {
         Self {
             members: RwLock::default(),
             holders: Holders::default(),
+            own_id: OnceLock::new(),
             origin: Arc::new(OriginClient::new(requests.clone())),
             waiting_misses: WaitingMisses::new(requests.clone()),
             requests,

@@ -92,8 +92,9 @@ pub(crate) fn was_for_credential(headers: &HeaderMap) -> bool {
 
 /// Drops a stored index of a mirror that is redacted, here and at the members. 0.1.1 has stored those for ever.
 pub(crate) async fn drop_redacted_index(cache: &Cache, zone: &ActiveZone, target: &str) {
-    cache.upstream.invalidate(zone, "", target).await;
-    cache.entries.invalidate(&zone.key("", target), cache.records.now());
+    let key = zone.key("", target);
+    cache.upstream.invalidate(zone, "", target, &cache.upstream.members_with_copies(zone, &key)).await;
+    cache.entries.invalidate(&key, cache.records.now());
 }
 
 /// Turns the rows in which 0.1.0 keeps its responses into objects. Without space for those, the responses are dropped, so that

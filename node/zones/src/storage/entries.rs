@@ -191,13 +191,24 @@ impl Entries {
     pub(crate) fn invalidate(&self, key: &Key, now: SystemTime) -> bool {
         let mut table = self.table.lock();
         table.invalidated[slot(key)] = now.max(table.invalidated[slot(key)]);
-        let in_memory = table.by_key.get(key).map(|variants| !variants.entries.is_empty());
-        let is_known = in_memory.unwrap_or_else(|| self.objects.contains(key));
+        let is_known = self.is_known(&table, key);
         if is_known {
             table.add_key(*key);
             self.change(&mut table, key, Vec::clear);
         }
         is_known
+    }
+
+    /// Returns whether a key has entries. Does not access the disk.
+    pub(crate) fn contains(&self, key: &Key) -> bool {
+        self.is_known(&self.table.lock(), key)
+    }
+
+    fn is_known(&self, table: &EntryTable, key: &Key) -> bool {
+        table
+            .by_key
+            .get(key)
+            .map_or_else(|| self.objects.contains(key), |variants| !variants.entries.is_empty())
     }
 
     /// Refuses all further entries that were requested up to a time.

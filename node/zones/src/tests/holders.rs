@@ -1,9 +1,11 @@
 //! A zone for the cluster: one member holds it, and a remote one serves it without knowing its origin.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use super::policies::set_policy;
 use super::*;
 use crate::cluster::published::FOLDER;
-use crate::{Asker, ClusterLinks, ClusterZones, KnownMember, MemberOrder};
+use crate::{Asker, ClusterLinks, ClusterZones, KnownMember, MemberOrder, Members};
 
 const HOLDER: &str = "holder";
 /// What the two members are to each other.
@@ -191,4 +193,70 @@ async fn interim_responses_restart_the_timeout_through_a_holder() {
     }
     exchange.answer(200, "", "done").await;
     assert!(finish(job).await.is(200, b"done"));
+}
+
+/// The links of a holder to a remote member, which count its requests.
+struct CountedRemote {
+    zones: Zones,
+    requests: Arc<AtomicUsize>,
+}
+
+impl ClusterLinks for CountedRemote {
+    fn order(&self, _: &[u8; 32]) -> MemberOrder {
+        MemberOrder::default()
+    }
+
+    fn members(&self) -> Vec<KnownMember> {
+        let [id, name] = ["remote"; 2].map(str::to_owned);
+        vec![KnownMember {
+            number: 1,
+            id,
+            name,
+            asker: INVITED,
+            is_reachable: true,
+            has_other_version: false,
+        }]
+    }
+
+    fn send_to_holder(
+        &self,
+        _: u32,
+        _: Request<Body>,
+        _: bool,
+    ) -> BoxFuture<'static, std::io::Result<Response<Body>>> {
+        unreachable!("the remote member holds no zone")
+    }
+}
+
+impl Members for CountedRemote {
+    fn order(&self, _: &[u8; 32]) -> MemberOrder {
+        MemberOrder::default()
+    }
+
+    fn send(&self, _: u32, request: Request<()>) -> BoxFuture<'static, std::io::Result<Response<Body>>> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        let zones = self.zones.clone();
+        Box::pin(async move { Ok(zones.respond_to_member(request).await) })
+    }
+}
+
+#[tokio::test]
+async fn a_holder_tells_the_sender_of_a_change_only_about_urls_that_it_may_have() {
+    let Pair { origin, holder, remote } = Pair::new("{'cluster': true}").await;
+    let requests = Arc::new(AtomicUsize::new(0));
+    let links = Arc::new(CountedRemote { zones: remote.zones.clone(), requests: Arc::clone(&requests) });
+    holder.zones.set_members(links.clone());
+    *holder.zones.cache.upstream.holders.0.write() = Some(links);
+    for (cached, changed, headers, expected) in
+        [("/a", "/other", "", 0), ("/b", "/b", "", 1), ("/c", "/form", "location: /c", 1)]
+    {
+        remote.fill(&origin, cached, FRESH, "old").await;
+        let change = remote.send(&format!("POST {changed}"), "", "");
+        origin.answer(200, headers, "done").await;
+        assert_eq!(finish(change).await.text(), "done");
+        assert_eq!(requests.swap(0, Ordering::Relaxed), expected, "{changed}");
+        if expected > 0 {
+            assert_eq!(remote.fill(&origin, cached, FRESH, "new").await.text(), "new");
+        }
+    }
 }

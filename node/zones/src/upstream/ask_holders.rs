@@ -1,5 +1,6 @@
 //! Sends a request to one holder after the other, as long as none can have passed it to its origin.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Response, StatusCode, header};
@@ -29,7 +30,11 @@ impl Upstream {
         let mut asked = 0;
         let is_repeatable = !request.sends_body();
         if !request.uses_cache() {
-            let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
+            let kind = match self.own_id.get() {
+                _ if request.is_read_with_body => PassKind::ReadWithBody,
+                Some(id) if request.is_uncached_change => PassKind::Uncached(Arc::clone(id)),
+                Some(_) | None => PassKind::Plain,
+            };
             head.set(PASS_HEADER, Some(kind.to_value()));
         }
         loop {

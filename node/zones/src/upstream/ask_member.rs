@@ -26,10 +26,15 @@ impl Upstream {
         before.into_iter().chain(after).chain(far.into_iter().map(|(number, _)| number)).collect()
     }
 
-    /// Makes the other members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether
-    /// all have confirmed that they had no entry.
-    pub(crate) async fn invalidate(&self, zone: &ActiveZone, alias: &str, target: &str) -> bool {
-        let members = self.members_with_copies(zone, &zone.key(alias, target));
+    /// Makes members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether all have confirmed
+    /// that they had no entry.
+    pub(crate) async fn invalidate(
+        &self,
+        zone: &ActiveZone,
+        alias: &str,
+        target: &str,
+        members: &[u32],
+    ) -> bool {
         let mut is_unknown = true;
         let invalidate = async |member: &u32| {
             let response = self.ask_briefly(*member, zone, Method::DELETE, alias, target).await;

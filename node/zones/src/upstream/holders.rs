@@ -24,6 +24,8 @@ use crate::zone::ActiveZone;
 pub(crate) const PASS_HEADER: HeaderName = HeaderName::from_static("pop-pass");
 /// The beginning of its value for another upgrade than a WebSocket. The protocol follows.
 const UPGRADE_PREFIX: &[u8] = b"upgrade=";
+/// The same for [`PassKind::Uncached`]. The ID follows.
+const UNCACHED_PREFIX: &str = "uncached=";
 /// A further value of [`MEMBER_HEADER`] after a failure: the origin has got nothing.
 pub(crate) const UNSENT: &str = "unsent";
 /// The number of holders that are tried for a request.
@@ -41,6 +43,8 @@ pub(crate) enum PassKind {
     ReadWithBody,
     /// The bodies of the request and the response carry a connection with this protocol.
     Upgrade(HeaderValue),
+    /// A change from the member with this ID, which has nothing stored for its URL, and so needs no invalidation.
+    Uncached(Arc<str>),
 }
 
 impl PassKind {
@@ -50,7 +54,8 @@ impl PassKind {
             b"body" => Self::ReadWithBody,
             other => {
                 let protocol = other.strip_prefix(UPGRADE_PREFIX).and_then(|name| name.try_into().ok());
-                protocol.map_or(Self::Plain, Self::Upgrade)
+                let id = || Some(value.to_str().ok()?.strip_prefix(UNCACHED_PREFIX)?.into());
+                protocol.map(Self::Upgrade).or_else(|| id().map(Self::Uncached)).unwrap_or(Self::Plain)
             }
         }
     }
@@ -62,6 +67,7 @@ impl PassKind {
             Self::Upgrade(protocol) if protocol.as_bytes().eq_ignore_ascii_case(b"websocket") => WEB_SOCKET,
             Self::Upgrade(protocol) => HeaderValue::try_from([UPGRADE_PREFIX, protocol.as_bytes()].concat())
                 .expect("a valid value stays valid after a prefix"),
+            Self::Uncached(id) => fields::value([UNCACHED_PREFIX, id].concat()),
         }
     }
 }
@@ -106,6 +112,11 @@ impl<'a> HolderRank<'a> {
 impl Holders {
     pub(crate) fn members(&self) -> Vec<KnownMember> {
         self.0.read().as_ref().map(|links| links.members()).unwrap_or_default()
+    }
+
+    /// Returns the number of the member with an ID, if it is reachable.
+    pub(crate) fn number(&self, id: &str) -> Option<u32> {
+        Some(self.0.read().as_ref()?.reachable(Some(id)).first()?.0)
     }
 
     /// Returns the name of a member in messages.

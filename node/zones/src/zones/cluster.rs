@@ -54,6 +54,7 @@ impl ClusterZones {
     /// Connects the zones to the members. Call it before [`Zones::set_zones`].
     pub fn new(zones: &Zones, own: String, is_serving: bool, links: Arc<dyn ClusterLinks>) -> Self {
         *zones.cache.upstream.holders.0.write() = Some(links);
+        zones.cache.upstream.own_id.get_or_init(|| own.as_str().into());
         let cluster = Self {
             zones: zones.clone(),
             own,

@@ -38,7 +38,7 @@ pub fn read_in_default_chunks(reader: &mut dyn Read, on_block: impl FnMut(Block)
 }
 
 /// Returns whether a file is a raw block, or begins with one of the default size.
-fn has_default_chunks(blocks: &dyn BlockSource, file: &Cid) -> bool {
+pub(crate) fn has_default_chunks(blocks: &dyn BlockSource, file: &Cid) -> bool {
     let first_link = |(node, _): &(Cid, Option<u64>)| {
         let data = (node.codec() == Codec::DagPb.code()).then(|| blocks.block(node))?.ok()??;
         pb::Node::decode(&data).ok()?.links.first().map(|link| (link.cid, link.tsize))

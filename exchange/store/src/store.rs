@@ -11,6 +11,7 @@ mod commit;
 pub(crate) mod compact;
 mod containing;
 pub(crate) mod damage;
+mod denied_forms;
 pub(crate) mod deny;
 pub(crate) mod deny_plan;
 pub(crate) mod disk_space;

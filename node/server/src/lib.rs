@@ -96,7 +96,7 @@ pub use crate::route::handler::{
 };
 pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner, is_local_host};
 pub use crate::route::{Route, Target};
-pub use crate::screen::{DenialScreen, DeniedFile, ScreenedFile};
+pub use crate::screen::{DenialScreen, DeniedFile, HeldBytes, ScreenedFile};
 pub use crate::secret_file::SecretFile;
 pub use crate::server::{
     Generations, OnServed, OtherRequests, RequestHandler, ServeError, Server, begin_hand_over,

@@ -5,26 +5,32 @@
 
 mod held_body;
 mod recognizer;
+mod seen_parts;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::HeaderValue;
 use pop_dag::Cid;
 use pop_dag::hash::{Digest, sha256};
 
 use self::recognizer::Recognizer;
+use self::seen_parts::SeenFiles;
 use crate::compression::Encoding;
 use crate::hosts::Body;
 
-/// How long bytes are held back if the response may be a stream, whose client waits for each message.
-const HOLD_STREAM: Duration = Duration::from_millis(250);
-/// How long those of a file are. A sender with more than 110 KiB/s completes a chunk earlier.
-const HOLD_FILE: Duration = Duration::from_secs(10);
+/// The times for a response that may be a stream, whose client waits for each message.
+const FOR_STREAM: Hold = Hold { head: Duration::from_millis(250), data: Duration::from_millis(250) };
+/// The same for a file. A sender with 3 Mbit/s completes a chunk in time.
+const FOR_FILE: Hold = Hold { head: Duration::from_secs(1), data: Duration::from_secs(3) };
+/// The same for a URL that has had a denied file.
+const FOR_MARKED: Hold = Hold { head: Duration::from_secs(10), data: Duration::from_secs(10) };
 /// The number of marks of denied responses. Beyond it, rarely used ones are forgotten.
 const MAX_MARKS: usize = 16_384;
 
@@ -34,6 +40,23 @@ pub struct DenialScreen {
     is_denied: Arc<dyn Fn(&Cid) -> bool + Send + Sync>,
     /// The denied block that each mark has led to. A mark holds as long as that is denied.
     marks: Arc<quick_cache::sync::Cache<Digest, Cid>>,
+    seen: Arc<SeenFiles>,
+}
+
+/// How long the parts of a response wait for the rest of their chunk.
+#[derive(Clone, Copy)]
+struct Hold {
+    head: Duration,
+    data: Duration,
+}
+
+/// The place for the bytes that a screen holds back.
+pub trait HeldBytes: Send + 'static {
+    /// Appends bytes.
+    fn push(&mut self, data: Bytes) -> impl Future<Output = ()> + Send;
+
+    /// Removes from one to `limit` of the oldest bytes. There are some.
+    fn pop(&mut self, limit: usize) -> impl Future<Output = io::Result<Bytes>> + Send;
 }
 
 /// What the head of a response says about its body.
@@ -41,6 +64,8 @@ pub struct DenialScreen {
 pub struct ScreenedFile {
     /// The hash of its URL.
     pub url: Digest,
+    /// The same without the query, which a signature changes for each client.
+    pub path: Digest,
     /// Its `ETag` or `Last-Modified`.
     pub validator: Option<HeaderValue>,
     /// The size of the whole file, if it is declared.
@@ -49,6 +74,8 @@ pub struct ScreenedFile {
     pub part: Option<Range<u64>>,
     /// Its content coding. An unknown one counts as none.
     pub encoding: Encoding,
+    /// Whether the held bytes are dropped if the body fails. A client of a cutting origin needs them to get on.
+    pub drops_on_error: bool,
 }
 
 /// The error of a body that is a denied file.
@@ -59,7 +86,8 @@ pub struct DeniedFile;
 impl DenialScreen {
     /// Returns the screen for a list. The function must not block.
     pub fn new(is_denied: impl Fn(&Cid) -> bool + Send + Sync + 'static) -> Self {
-        Self { is_denied: Arc::new(is_denied), marks: Arc::new(quick_cache::sync::Cache::new(MAX_MARKS)) }
+        let marks = Arc::new(quick_cache::sync::Cache::new(MAX_MARKS));
+        Self { is_denied: Arc::new(is_denied), marks, seen: Arc::new(SeenFiles::new()) }
     }
 
     /// Waits until the first bytes of a body have passed or are due, and returns the body. That fails with [`DeniedFile`] if later
@@ -67,13 +95,22 @@ impl DenialScreen {
     ///
     /// # Errors
     /// The body is a denied file, or a part of one that this URL has had.
-    pub async fn screen(&self, file: ScreenedFile, body: Body) -> Result<Body, DeniedFile> {
+    pub async fn screen(
+        &self,
+        file: ScreenedFile,
+        body: Body,
+        held: impl HeldBytes,
+    ) -> Result<Body, DeniedFile> {
         let is_marked = self.marked(&file.url_mark()).is_some();
         if is_marked && file.part.is_some() {
             return Err(DeniedFile);
         }
-        let hold = if is_marked || file.size.is_some() { HOLD_FILE } else { HOLD_STREAM };
-        held_body::open(Recognizer::new(self.clone(), file), body, hold).await
+        let hold = match file.size {
+            _ if is_marked => FOR_MARKED,
+            Some(_) => FOR_FILE,
+            None => FOR_STREAM,
+        };
+        held_body::open(Recognizer::new(self.clone(), file), body, held, hold).await
     }
 
     /// Reads a stored body, and returns the number of bytes that it has checked. Blocks the thread.
@@ -99,13 +136,27 @@ impl ScreenedFile {
     }
 
     /// Returns the mark by which the file is known at its first chunk, if the list has only its root.
-    fn beginning_mark(&self, first_chunk: &Cid) -> Digest {
-        sha256(&[first_chunk.to_bytes(), self.version().unwrap_or_else(|| self.url.to_vec())].concat())
+    fn beginning_mark(&self, first_chunk: &Digest) -> Digest {
+        sha256(&[&first_chunk[..], &self.path, &self.version().unwrap_or_default()].concat())
     }
 
-    /// Returns what tells the file from others with its URL or its beginning.
+    /// Returns what tells the file from others with its URL.
     fn version(&self) -> Option<Vec<u8>> {
         let validator = self.validator.as_ref().map(|validator| validator.as_bytes().to_vec());
         validator.or_else(|| self.size.map(|size| size.to_be_bytes().to_vec()))
+    }
+}
+
+/// Memory, for callers that limit the number of their bodies.
+impl HeldBytes for VecDeque<Bytes> {
+    async fn push(&mut self, data: Bytes) {
+        self.push_back(data);
+    }
+
+    async fn pop(&mut self, limit: usize) -> io::Result<Bytes> {
+        let front = self.front_mut().ok_or(io::ErrorKind::UnexpectedEof)?;
+        let data = front.split_to(limit.min(front.len()));
+        self.pop_front_if(|front| front.is_empty());
+        Ok(data)
     }
 }

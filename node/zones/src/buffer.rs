@@ -2,6 +2,7 @@
 
 mod body;
 mod disk;
+pub(crate) mod held;
 mod spool;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use tokio_util::task::TaskTracker;
 
 use self::body::{Piece, SpooledBody};
 use self::disk::{Disk, DiskLimits};
+use self::held::HeldSpace;
 use self::spool::Spool;
 use crate::failure::Failure;
 
@@ -46,6 +48,11 @@ impl Buffers {
     /// Returns buffers whose tasks belong to `tasks`, and end with `stop`.
     pub(crate) fn new(pool: Pool, tasks: TaskTracker, stop: CancellationToken) -> Self {
         Self { disk: Arc::new(Disk::new(pool, DiskLimits::default())), tasks, stop }
+    }
+
+    /// Returns a space for the bytes that a screen holds back, with the same directory and limits for the disk.
+    pub(crate) fn held_space(&self) -> HeldSpace {
+        HeldSpace::new(Arc::clone(&self.disk))
     }
 
     /// Sets the directory of the files. Only the first call has an effect.

@@ -164,6 +164,7 @@ impl Cache {
         let tasks = TaskTracker::new();
         let saved_loads = SavedSet::open(&store.state(), "store/zone-loads")?;
         let entry_memory = EntryMemory(limits.entry_memory);
+        let buffers = Buffers::new(pool.clone(), tasks.clone(), stop.clone());
         Ok(Self {
             entries: Entries::new(objects, entry_memory.min_table()),
             popular: PopularSummaries::new(entry_memory.max_popular()),
@@ -181,13 +182,13 @@ impl Cache {
             recent_files: Mutex::default(),
             flights: Flights::new(),
             private_urls: PrivateUrls::new(),
-            upstream: Upstream::new(limits, GracePeriod::open(&store.state())?, &store),
+            upstream: Upstream::new(limits, GracePeriod::open(&store.state())?, &store, buffers.held_space()),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),
             compression: CompressionMemory::new(),
             index_memory: IndexMemory::new(),
-            buffers: Buffers::new(pool.clone(), tasks.clone(), stop.clone()),
+            buffers,
             settings: AtomicU64::new(0),
             is_stale_with_s_maxage: AtomicBool::new(false),
             full_at: Mutex::new((!store.has_disk_space()).then(Instant::now)),

@@ -24,6 +24,7 @@ use pop_store::Store;
 use self::download::{BodyEnd, BodySender, Download};
 use self::holders::Holders;
 use self::reply::Reply;
+use crate::buffer::held::HeldSpace;
 use crate::cluster::members::{MemberOrder, Members};
 use crate::failure::{Failure, OpenEnd};
 use crate::key::Key;
@@ -69,6 +70,7 @@ pub(crate) struct Upstream {
     pub(crate) origin: Arc<OriginClient>,
     pub(crate) grace: GracePeriod,
     pub(crate) screen: DenialScreen,
+    held: HeldSpace,
     store: Store,
     limits: Limits,
 }
@@ -81,7 +83,7 @@ pub(crate) enum Upgraded {
 }
 
 impl Upstream {
-    pub(crate) fn new(limits: Limits, grace: GracePeriod, store: &Store) -> Self {
+    pub(crate) fn new(limits: Limits, grace: GracePeriod, store: &Store, held: HeldSpace) -> Self {
         let list = store.clone();
         let requests = FairLimiter::new(MAX_REQUESTS);
         Self {
@@ -94,6 +96,7 @@ impl Upstream {
             burst: AtomicUsize::new(MAX_BURST),
             grace,
             screen: DenialScreen::new(move |block| list.check_not_denied(block).is_err()),
+            held,
             store: store.clone(),
             limits,
         }

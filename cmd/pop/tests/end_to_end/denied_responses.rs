@@ -90,8 +90,14 @@ fn a_denied_file_passes_no_zone_from_its_first_moment_until_the_denial_ends() {
     let origin = HttpServer::start(move |request| {
         let parts = Vec::from_iter(request.path().split('/'));
         let file = plain(parts[1].parse().unwrap());
-        let (coding, body) =
-            if parts[2] == "gzip" { ("Content-Encoding: gzip\r\n", gzip(&file)) } else { ("", file) };
+        let (coding, body) = if request.head.header("accept-encoding").is_some_and(|offer| offer.contains("zstd"))
+        {
+            ("Content-Encoding: zstd\r\n", b"another coding".to_vec())
+        } else if parts[2] == "gzip" {
+            ("Content-Encoding: gzip\r\n", gzip(&file))
+        } else {
+            ("", file)
+        };
         let caching = if parts[2] == "private" { "no-store" } else { "max-age=3600" };
         Reply { headers: format!("Cache-Control: {caching}\r\n{coding}"), ..Reply::ok(body) }
     });
@@ -100,7 +106,7 @@ fn a_denied_file_passes_no_zone_from_its_first_moment_until_the_denial_ends() {
     node.call(&["zone", "add", "a.test", "--origin", &origin.url()]).unwrap();
     node.call(&["zone", "add", "shared.test", "--origin", &origin.url(), "--share"]).unwrap();
     let status = |host: &str, path: &str, line: &str| {
-        let lines = format!("Accept-Encoding: gzip\r\n{line}");
+        let lines = format!("Accept-Encoding: gzip, zstd\r\n{line}");
         let sent = http::send_to_host(node.gateway().unwrap(), host, path, &lines);
         let response = sent.unwrap().read_response().unwrap();
         assert!(response.is_complete, "{host}{path} {line}");
@@ -162,6 +168,10 @@ fn a_gateway_passes_on_no_denied_file_that_it_fetches_in_other_chunks() {
             let response = http::get(node.gateway().unwrap(), &url).unwrap();
             assert_eq!(response.body.len() < 5000, is_denied, "{url}: {}", response.head.status);
             assert!(is_denied || !query.is_empty() || response.body == file, "{url}");
+        }
+        let path = format!("{}/file", added["root"].as_str().unwrap());
+        for _ in 0..2 {
+            assert_eq!(node.call(&["get", &path, "--keep-only"]).is_err(), is_denied, "{path}");
         }
     }
 }

@@ -7,16 +7,13 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use pop_dag::Cid;
-use pop_dag::unixfs::FileNode;
 use pop_units::ByteCount;
 
 use super::compact::{ANY, CompactionStats};
 use super::deny_plan::DenialPlan;
 use super::recount::Loss;
-use super::staging::Staging;
 use super::withhold::fingerprint_of;
 use super::{Store, StoreInner};
-use crate::default_chunks::to_default_chunks;
 use crate::denials::{Denial, Denials};
 use crate::error::Error;
 use crate::reachable::{BlockKey, block_key, raw_cid};
@@ -158,31 +155,6 @@ impl Store {
     pub fn has_lost_denied(&self, root: &Cid) -> bool {
         let is_damaged = || refs::damaged::is_noted_as_damaged(&self.inner.state, root).unwrap_or(true);
         self.lacks_denied(root) || (self.inner.denials().has_affected(root) && !is_damaged())
-    }
-}
-
-impl Staging {
-    /// Fails if a staged file below some roots is denied by its CID in the default chunks. A put sees only one of its blocks.
-    pub(super) fn check_files_not_denied(&self, mut waiting: Vec<Cid>) -> Result<(), Error> {
-        if self.inner.denials().is_empty() {
-            return Ok(());
-        }
-        let mut seen = HashSet::new();
-        while let Some(cid) = waiting.pop() {
-            if pop_dag::is_leaf(&cid) || !self.contains(&cid) || !seen.insert(cid) {
-                continue;
-            }
-            let Some(data) = self.get(&cid)? else { continue };
-            match FileNode::decode(&cid, &data, None).map(|file| file.child_count()) {
-                Ok(0) => {}
-                Ok(_) => {
-                    let plain = to_default_chunks(self, &cid, drop);
-                    plain.map_or(Ok(()), |plain| self.inner.check_not_denied(&block_key(&plain)))?;
-                }
-                Err(_) => waiting.extend(pop_dag::links(&cid, &data).unwrap_or_default()),
-            }
-        }
-        Ok(())
     }
 }
 

@@ -375,7 +375,7 @@ impl Staging {
     }
 
     fn commit_as(&self, refs: Vec<Ref>, visibility: Visibility) -> Result<(), Error> {
-        self.check_files_not_denied(refs.iter().map(|found| found.root).collect())?;
+        self.inner.check_files_not_denied(refs.iter().map(|found| found.root).collect())?;
         self.inner.commit(&self.staged, refs, visibility)
     }
 

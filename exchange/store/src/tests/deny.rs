@@ -130,3 +130,23 @@ fn a_block_of_two_denials_is_refused_until_both_end_also_in_a_second_store() {
         assert_eq!([is_refused(&store, &part), is_refused(&second, &part)], [expected; 2]);
     }
 }
+
+#[test]
+fn a_commit_adopts_no_denied_file_in_other_chunks_from_another_staging_area() {
+    use pop_dag::unixfs::{Chunker, ChunkingOptions, add_file};
+
+    let repo = tempfile::tempdir().unwrap();
+    let store = open(repo.path());
+    let [denied, other] = [1, 2].map(|seed| leaf(seed, 10_000));
+    deny(&store, &denied);
+    for (file, is_denied) in [(denied, true), (other, false)] {
+        let mut first = store.stage("first").unwrap();
+        let chunker = Chunker::Size(pop_units::ByteCount::new(1000));
+        let chunking = ChunkingOptions { chunker, ..ChunkingOptions::default() };
+        let root = add_file(&mut &file.data()[..], &chunking, &mut first, &mut |_| {}).unwrap().cid;
+        let committed = store.stage("empty").unwrap().commit(Ref::new(root));
+        assert_eq!(matches!(committed, Err(Error::Denied { .. })), is_denied);
+        assert_eq!(store.has(&root).unwrap(), !is_denied);
+        first.discard().unwrap();
+    }
+}

@@ -1,6 +1,7 @@
 //! File responses, and responses with the target of a symlink.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
@@ -207,15 +208,19 @@ async fn screened_body(
     range: &Range<u64>,
     size: u64,
 ) -> Result<Body, HttpError> {
+    let url = sha256(&cid.to_bytes());
     let file = ScreenedFile {
-        url: sha256(&cid.to_bytes()),
+        url,
+        path: url,
         validator: None,
         size: Some(size),
         part: (*range != (0..size)).then(|| range.clone()),
         encoding: Encoding::Identity,
+        // The store may just have refused the file.
+        drops_on_error: true,
     };
     let body = file_body(cid, reader.clone(), range, size, None).await?;
-    let body = reader.state().screen.screen(file, body).await;
+    let body = reader.state().screen.screen(file, body, VecDeque::new()).await;
     let body = body.map_err(|denied| HttpError::new(StatusCode::GONE, denied.to_string()))?;
     Ok(Body::from_stream(body.into_data_stream().try_filter(|data| ready(!data.is_empty()))))
 }

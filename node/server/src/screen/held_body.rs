@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
@@ -12,8 +11,8 @@ use http_body_util::{BodyExt, StreamBody};
 use pop_units::ByteCount;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::DeniedFile;
 use super::recognizer::{CHUNK, Recognizer};
+use super::{DeniedFile, HeldBytes, Hold};
 use crate::hosts::Body;
 
 /// The number of bytes that are held back: a chunk, which compression can make slightly larger.
@@ -23,16 +22,23 @@ const PIECE: usize = 8 << 10;
 /// The number of bytes that are hashed before other tasks get the thread.
 const TURN: u64 = 256 << 10;
 
-struct HeldBody {
+struct HeldBody<H> {
     body: Body,
     /// `None` once the body has passed.
     recognizer: Option<Recognizer>,
-    hold: Duration,
-    /// The data, with the time at which it leaves unchecked.
-    held: VecDeque<(Instant, Bytes)>,
-    held_size: u64,
+    hold: Hold,
+    bytes: H,
+    /// The frames that these were.
+    frames: VecDeque<HeldFrame>,
+    size: u64,
     /// The trailers or the error that follow the data.
     last: Option<Result<Frame<Bytes>, BodyError>>,
+}
+
+struct HeldFrame {
+    size: ByteCount,
+    /// When it leaves unchecked.
+    due: Instant,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -44,27 +50,33 @@ enum BodyError {
 }
 
 /// See [`super::DenialScreen::screen`].
-pub(super) async fn open(recognizer: Recognizer, body: Body, hold: Duration) -> Result<Body, DeniedFile> {
+pub(super) async fn open<H: HeldBytes>(
+    recognizer: Recognizer,
+    body: Body,
+    bytes: H,
+    hold: Hold,
+) -> Result<Body, DeniedFile> {
     let recognizer = Some(recognizer);
-    let held = HeldBody { body, recognizer, hold, held: VecDeque::new(), held_size: 0, last: None };
+    let held = HeldBody { body, recognizer, hold, bytes, frames: VecDeque::new(), size: 0, last: None };
     let next =
-        |mut held: HeldBody| async { Ok::<_, BodyError>(held.next().await?.map(|frame| (frame, held))) };
+        |mut held: HeldBody<H>| async { Ok::<_, BodyError>(held.next().await?.map(|frame| (frame, held))) };
     let mut frames = stream::try_unfold(held, next).boxed().peekable();
     let is_held = |frame: &Result<Frame<Bytes>, BodyError>| {
         frame.as_ref().is_ok_and(|frame| frame.data_ref().is_some_and(Bytes::is_empty))
     };
-    let _ = timeout(hold, async { while Pin::new(&mut frames).next_if(is_held).await.is_some() {} }).await;
+    let _ =
+        timeout(hold.head, async { while Pin::new(&mut frames).next_if(is_held).await.is_some() {} }).await;
     match Pin::new(&mut frames).peek().now_or_never().flatten() {
         Some(Err(BodyError::Denied(denied))) => Err(*denied),
         Some(_) | None => Ok(Body::new(StreamBody::new(frames))),
     }
 }
 
-impl HeldBody {
+impl<H: HeldBytes> HeldBody<H> {
     async fn next(&mut self) -> Result<Option<Frame<Bytes>>, BodyError> {
         let mut is_due = false;
         if self.recognizer.is_some() && !self.has_surplus() {
-            let due = OptionFuture::from(self.held.front().map(|(due, _)| sleep_until(*due)));
+            let due = OptionFuture::from(self.frames.front().map(|frame| sleep_until(frame.due)));
             tokio::select! {
                 biased;
                 frame = self.body.frame() => self.on_frame(frame).await?,
@@ -74,8 +86,11 @@ impl HeldBody {
         if self.recognizer.is_some() && !self.has_surplus() && !is_due {
             return Ok(Some(Frame::data(Bytes::new())));
         }
-        if let Some((_, data)) = self.held.pop_front() {
-            self.held_size -= ByteCount::of(&data).get();
+        if let Some(frame) = self.frames.front_mut() {
+            let data = self.bytes.pop(frame.size.as_usize()).await.map_err(axum::Error::new)?;
+            frame.size = frame.size.saturating_sub(ByteCount::of(&data));
+            self.size -= ByteCount::of(&data).get();
+            self.frames.pop_front_if(|frame| frame.size.is_zero());
             return Ok(Some(Frame::data(data)));
         }
         match self.last.take() {
@@ -84,14 +99,15 @@ impl HeldBody {
         }
     }
 
-    /// Returns whether the oldest data is so far behind that its chunk has passed.
+    /// Returns whether the oldest frame is so far behind that its chunk has passed.
     fn has_surplus(&self) -> bool {
-        self.held.front().is_some_and(|(_, data)| self.held_size - ByteCount::of(data).get() >= LAG)
+        self.frames.front().is_some_and(|frame| self.size - frame.size.get() >= LAG)
     }
 
     async fn on_frame(&mut self, frame: Option<Result<Frame<Bytes>, axum::Error>>) -> Result<(), BodyError> {
         let Some(recognizer) = &mut self.recognizer else { return Ok(()) };
         match frame.map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) if data.is_empty() => return Ok(()),
             Some(Ok(Ok(data))) => {
                 for piece in data.chunks(PIECE) {
                     let turn = recognizer.checked() / TURN;
@@ -100,14 +116,15 @@ impl HeldBody {
                         tokio::task::yield_now().await;
                     }
                 }
-                self.held_size += ByteCount::of(&data).get();
-                self.held.extend((!data.is_empty()).then(|| (Instant::now() + self.hold, data)));
-                if recognizer.is_complete() != Some(true) {
+                let size = ByteCount::of(&data);
+                self.size += size.get();
+                self.frames.push_back(HeldFrame { size, due: Instant::now() + self.hold.data });
+                self.bytes.push(data).await;
+                if !recognizer.is_complete() {
                     return Ok(());
                 }
             }
-            // The held bytes can never pass. Without a length, the caller may take the error for the end.
-            Some(Err(error)) if recognizer.is_complete().is_some() => return Err(error.into()),
+            Some(Err(error)) if recognizer.file().drops_on_error => return Err(error.into()),
             Some(Err(error)) => self.last = Some(Err(error.into())),
             Some(Ok(Err(trailers))) => self.last = Some(Ok(trailers)),
             None => self.body = Body::empty(),

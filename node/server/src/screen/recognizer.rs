@@ -4,11 +4,13 @@ use std::io::{self, Write};
 
 use brotli::DecompressorWriter;
 use flate2::write::MultiGzDecoder;
+use pop_dag::hash::Digest;
 use pop_dag::unixfs::{ImportedRoot, Profile, link_file_parts};
 use pop_dag::{Cid, Codec, Multihash};
 use pop_units::ByteCount;
 use sha2::{Digest as _, Sha256};
 
+use super::seen_parts::{OpenChunk, SeenParts};
 use super::{DenialScreen, DeniedFile, ScreenedFile};
 use crate::compression::Encoding;
 
@@ -30,6 +32,7 @@ pub(super) struct Recognizer {
     /// The number of bytes that a decoder has made before it ended.
     decoded: u64,
     result: Result<(), DeniedFile>,
+    is_finished: bool,
 }
 
 enum Decoder {
@@ -45,9 +48,9 @@ struct Chunks {
     limit: u64,
     hasher: Sha256,
     /// The leaves that have not been looked up.
-    new: Vec<ImportedRoot>,
+    new: Vec<Digest>,
     /// The first ones of the others.
-    passed: Vec<ImportedRoot>,
+    passed: Vec<Digest>,
 }
 
 impl Recognizer {
@@ -61,7 +64,12 @@ impl Recognizer {
             }
             Encoding::Gzip | Encoding::Brotli | Encoding::Identity => None,
         };
-        Self { screen, file, sent: Chunks::new(start, u64::MAX), decoder, decoded: 0, result: Ok(()) }
+        let mut sent = Chunks::new(start, u64::MAX);
+        if let Some(open) = screen.seen.open_chunk(&file.url_mark()).filter(|open| open.position == start) {
+            sent.start -= start % CHUNK;
+            sent.hasher = open.hasher;
+        }
+        Self { screen, file, sent, decoder, decoded: 0, result: Ok(()), is_finished: false }
     }
 
     /// Returns the number of bytes that it has hashed.
@@ -69,10 +77,18 @@ impl Recognizer {
         self.sent.position - self.sent.start + self.decoded
     }
 
-    /// Returns whether the body has a length, and whether that is reached.
-    pub(super) fn is_complete(&self) -> Option<bool> {
-        let end = self.file.part.as_ref().map(|part| part.end).or(self.file.size)?;
-        Some(self.sent.position >= end)
+    /// Returns whether the body has reached a declared length.
+    pub(super) fn is_complete(&self) -> bool {
+        self.file
+            .part
+            .as_ref()
+            .map(|part| part.end)
+            .or(self.file.size)
+            .is_some_and(|end| self.sent.position >= end)
+    }
+
+    pub(super) const fn file(&self) -> &ScreenedFile {
+        &self.file
     }
 
     /// Checks the chunks that the next bytes complete.
@@ -91,14 +107,32 @@ impl Recognizer {
         self.conclude(denied)
     }
 
-    /// Checks the last chunk and the root.
+    /// Checks the last chunk and the root. Later calls return the same result.
     pub(super) fn finish(&mut self) -> Result<(), DeniedFile> {
-        self.result?;
+        if std::mem::replace(&mut self.is_finished, true) || self.result.is_err() {
+            return self.result;
+        }
         let is_end = self.file.size.is_none_or(|size| self.sent.position == size);
         let denied = self.sent.find_denied(&self.screen, &self.file, is_end);
         let denied =
             denied.or_else(|| self.decoder.take()?.plain().find_denied(&self.screen, &self.file, is_end));
+        let denied = denied.or_else(|| self.join_other_parts(is_end));
         self.conclude(denied)
+    }
+
+    /// Records the chunks of a body that is not the whole file. Returns the root if they complete a denied one.
+    fn join_other_parts(&mut self, is_end: bool) -> Option<Cid> {
+        let Chunks { start, position, ref hasher, ref passed, .. } = self.sent;
+        let size = self.file.size.filter(|_| start > 0 || !is_end)?;
+        let is_open = !is_end && position % CHUNK != 0 && position - position % CHUNK >= start;
+        let new = SeenParts {
+            leaves: (start.div_ceil(CHUNK)..).zip(passed.iter().copied()).collect(),
+            open: is_open.then(|| OpenChunk { position, hasher: hasher.clone() }),
+        };
+        let seen = self.screen.seen.add(self.file.url_mark(), new);
+        let is_whole = u64::try_from(seen.leaves.len()) == Ok(size.div_ceil(CHUNK));
+        let leaves = is_whole.then(|| Vec::from_iter(seen.leaves.values().copied()))?;
+        find_denied_root(&self.screen, &self.file, &leaves, size)
     }
 
     fn conclude(&mut self, denied: Option<Cid>) -> Result<(), DeniedFile> {
@@ -107,6 +141,13 @@ impl Recognizer {
             self.result = Err(DeniedFile);
         }
         self.result
+    }
+}
+
+impl Drop for Recognizer {
+    /// The next response may go on where the reader of this one has stopped.
+    fn drop(&mut self) {
+        let _ = self.finish();
     }
 }
 
@@ -157,10 +198,9 @@ impl Chunks {
     }
 
     fn end_chunk(&mut self, size: u64) {
-        let hash = Multihash::wrap(SHA2_256, &self.hasher.finalize_reset()).expect("a digest fits");
+        let digest = self.hasher.finalize_reset().into();
         if size > 0 && self.position - size >= self.start {
-            let size = ByteCount::new(size);
-            self.new.push(ImportedRoot { cid: Cid::new_v1(Codec::Raw.code(), hash), size, tsize: size });
+            self.new.push(digest);
         }
     }
 
@@ -170,12 +210,12 @@ impl Chunks {
             self.end_chunk(self.position % CHUNK);
         }
         for leaf in std::mem::take(&mut self.new) {
-            if (screen.is_denied)(&leaf.cid) {
-                return Some(leaf.cid);
+            if (screen.is_denied)(&leaf_cid(&leaf)) {
+                return Some(leaf_cid(&leaf));
             }
             if self.start == 0
                 && self.passed.is_empty()
-                && let Some(root) = screen.marked(&file.beginning_mark(&leaf.cid))
+                && let Some(root) = screen.marked(&file.beginning_mark(&leaf))
             {
                 return Some(root);
             }
@@ -183,10 +223,7 @@ impl Chunks {
                 self.passed.push(leaf);
             }
         }
-        let first = self.passed.first().filter(|_| is_end && self.start == 0)?;
-        let root = root_of(self.passed.clone()).filter(|root| (screen.is_denied)(root))?;
-        screen.marks.insert(file.beginning_mark(&first.cid), root);
-        Some(root)
+        (is_end && self.start == 0).then(|| find_denied_root(screen, file, &self.passed, self.position))?
     }
 }
 
@@ -202,6 +239,21 @@ impl Write for Chunks {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Returns the root of a file with these leaves if it is denied, and marks its beginning.
+fn find_denied_root(screen: &DenialScreen, file: &ScreenedFile, leaves: &[Digest], size: u64) -> Option<Cid> {
+    let to_part = |(number, leaf): (u64, &Digest)| {
+        let size = ByteCount::new(size.saturating_sub(number * CHUNK).min(CHUNK));
+        ImportedRoot { cid: leaf_cid(leaf), size, tsize: size }
+    };
+    let root = root_of((0..).zip(leaves).map(to_part).collect()).filter(|root| (screen.is_denied)(root))?;
+    screen.marks.insert(file.beginning_mark(leaves.first()?), root);
+    Some(root)
+}
+
+fn leaf_cid(digest: &Digest) -> Cid {
+    Cid::new_v1(Codec::Raw.code(), Multihash::wrap(SHA2_256, digest).expect("a digest fits"))
 }
 
 /// Returns the root of the balanced tree over some leaves.

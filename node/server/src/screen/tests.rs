@@ -40,12 +40,21 @@ fn denying(blocks: Vec<Cid>) -> (DenialScreen, Arc<Mutex<HashSet<Cid>>>) {
 
 fn head(size: Option<usize>) -> ScreenedFile {
     let size = size.map(|size| size.try_into().unwrap());
-    ScreenedFile { url: [0; 32], validator: None, size, part: None, encoding: Encoding::Identity }
+    ScreenedFile {
+        url: [0; 32],
+        path: [0; 32],
+        validator: None,
+        size,
+        part: None,
+        encoding: Encoding::Identity,
+        drops_on_error: false,
+    }
 }
 
 async fn pass(screen: &DenialScreen, file: ScreenedFile, sent: &[u8], frame: usize) -> Outcome {
     let frames = Vec::from_iter(sent.chunks(frame).map(|data| Ok::<_, Infallible>(data.to_vec())));
-    let Ok(mut body) = screen.screen(file, Body::from_stream(stream::iter(frames))).await else {
+    let Ok(mut body) = screen.screen(file, Body::from_stream(stream::iter(frames)), VecDeque::new()).await
+    else {
         return Outcome::Refused;
     };
     let mut received = Vec::new();
@@ -96,6 +105,9 @@ async fn a_file_of_which_the_list_has_only_the_root_is_broken_off_once_and_then_
     let elsewhere = ScreenedFile { url: [1; 32], ..head(Some(file.len())) };
     assert_eq!(pass(&screen, elsewhere.clone(), &file, 50_000).await, Outcome::Refused);
     assert_eq!(pass_part(&screen, &file, 2 * MIB + 5..3 * MIB).await, Outcome::Refused);
+    let twin = [&file[..MIB], &random_bytes(2 * MIB, 2)].concat();
+    let other_path = ScreenedFile { url: [2; 32], path: [2; 32], ..head(Some(file.len())) };
+    assert_eq!(pass(&screen, other_path, &twin, 50_000).await, Outcome::Whole);
     let longer = [&file[..], b"more"].concat();
     assert_eq!(pass(&screen, head(Some(longer.len())), &longer, 50_000).await, Outcome::Whole);
 
@@ -116,13 +128,18 @@ async fn a_part_is_refused_if_it_contains_a_denied_chunk() {
 
 #[tokio::test(start_paused = true)]
 async fn the_messages_of_a_stream_wait_briefly_and_a_slow_file_longer() {
-    for (size, hold) in [(None, HOLD_STREAM), (Some(1000), HOLD_FILE)] {
+    for (size, hold) in [(None, FOR_STREAM), (Some(1000), FOR_FILE)] {
         let (sender, receiver) = mpsc::unbounded::<Result<Bytes, Infallible>>();
         let start = Instant::now();
         sender.unbounded_send(Ok("message".into())).unwrap();
-        let mut body = denying(Vec::new()).0.screen(head(size), Body::from_stream(receiver)).await.unwrap();
+        let mut body = denying(Vec::new())
+            .0
+            .screen(head(size), Body::from_stream(receiver), VecDeque::new())
+            .await
+            .unwrap();
+        assert_eq!(start.elapsed(), hold.head);
         assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "message");
-        assert_eq!(start.elapsed(), hold);
+        assert_eq!(start.elapsed(), hold.data);
     }
 }
 
@@ -132,12 +149,40 @@ async fn trailers_and_errors_follow_the_held_bytes() {
     let trailers = http::HeaderMap::from_iter([(http::header::ETAG, HeaderValue::from_static("1"))]);
     for size in [None, Some(4)] {
         let body = Body::from("data").with_trailers(std::future::ready(Some(Ok(trailers.clone()))));
-        let whole = screen.screen(head(size), Body::new(body)).await.unwrap().collect().await.unwrap();
+        let whole = screen
+            .screen(head(size), Body::new(body), VecDeque::new())
+            .await
+            .unwrap()
+            .collect()
+            .await
+            .unwrap();
         assert_eq!(whole.trailers(), Some(&trailers));
         assert_eq!(whole.to_bytes(), "data");
     }
-    let cut = Body::from_stream(stream::iter([Ok("data"), Err(io::Error::other("cut"))]));
-    let mut body = screen.screen(head(None), cut).await.unwrap();
-    assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "data");
-    assert!(body.frame().await.unwrap().is_err());
+    for size in [None, Some(5)] {
+        let cut = Body::from_stream(stream::iter([Ok("data"), Err(io::Error::other("cut"))]));
+        let mut body = screen.screen(head(size), cut, VecDeque::new()).await.unwrap();
+        assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "data");
+        assert!(body.frame().await.unwrap().is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_part_that_completes_a_denied_file_does_not_pass() {
+    let cases = [
+        (5000, vec![0..10, 10..4000, 4000..5000]),
+        (3 * MIB + 9, vec![2 * MIB..3 * MIB + 9, 0..MIB, MIB..2 * MIB]),
+        (2 * MIB, vec![0..MIB + 500, MIB + 500..2 * MIB]),
+    ];
+    for (size, parts) in cases {
+        let [file, other] = [1, 2].map(|seed| random_bytes(size, seed));
+        for (sent, last) in [(&file, Outcome::Refused), (&other, Outcome::Whole)] {
+            let screen = denying(vec![root(&file)]).0;
+            let (last_part, earlier) = parts.split_last().unwrap();
+            for part in earlier {
+                assert_eq!(pass_part(&screen, sent, part.clone()).await, Outcome::Whole);
+            }
+            assert_eq!(pass_part(&screen, sent, last_part.clone()).await, last, "{size}");
+        }
+    }
 }

@@ -97,7 +97,9 @@ impl Upstream {
         request: &ZoneRequest,
         body: &RequestBody,
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
-        self.ask_holders(request, request.own_head(), body, self.silence(&request.zone)).await
+        let mut head = request.own_head();
+        self.limit_codings(&mut head);
+        self.ask_holders(request, head, body, self.silence(&request.zone)).await
     }
 }
 

@@ -16,6 +16,7 @@ use pop_units::ByteCount;
 use pop_web_rules::BodyKey;
 use tokio::time::{Instant, timeout_at};
 
+use crate::buffer::held::HeldQueue;
 use crate::failure::{Failure, UnconfirmedEnd};
 use crate::limits::burst_queue::BurstPermit;
 use crate::limits::fair_limiter::PermitGuard;
@@ -111,9 +112,14 @@ impl Download {
     }
 
     /// Passes a body that is still unread through a screen.
-    pub(super) async fn screen(&mut self, screen: &DenialScreen, file: ScreenedFile) -> Result<(), Failure> {
+    pub(super) async fn screen(
+        &mut self,
+        screen: &DenialScreen,
+        file: ScreenedFile,
+        held: HeldQueue,
+    ) -> Result<(), Failure> {
         if !self.body.is_end_stream() {
-            self.body = screen.screen(file, std::mem::take(&mut self.body)).await?;
+            self.body = screen.screen(file, std::mem::take(&mut self.body), held).await?;
         }
         Ok(())
     }

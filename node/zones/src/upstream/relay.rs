@@ -158,7 +158,10 @@ impl<'a> Exchange<'a> {
 
     fn head(&self) -> Head<'a> {
         let request = self.request;
-        self.extra.map_or_else(|| request.own_head(), |extra| request.head(self.method.clone(), extra))
+        let mut head =
+            self.extra.map_or_else(|| request.own_head(), |extra| request.head(self.method.clone(), extra));
+        self.upstream.limit_codings(&mut head);
+        head
     }
 
     fn silence(&self) -> Duration {

@@ -3,7 +3,7 @@
 //! A read job is a closure that reads blocks on the read pool and fails at the first missing one. It runs again when
 //! more blocks have arrived, so it must be idempotent or continue where it stopped.
 
-mod denials;
+pub(crate) mod denials;
 mod head_deadline;
 mod repeat;
 pub(crate) mod request_blocks;

@@ -72,6 +72,8 @@ pub struct ScreenedFile {
     pub size: Option<u64>,
     /// The offsets of the body, unless it is the whole file.
     pub part: Option<Range<u64>>,
+    /// The offsets that the reader gets, if the body has more so that its chunks are whole.
+    pub wanted: Option<Range<u64>>,
     /// Its content coding. An unknown one counts as none.
     pub encoding: Encoding,
     /// Whether the held bytes are dropped if the body fails. A client of a cutting origin needs them to get on.
@@ -84,6 +86,9 @@ pub struct ScreenedFile {
 pub struct DeniedFile;
 
 impl DenialScreen {
+    /// The size of the chunks that it recognizes. They begin at its multiples.
+    pub const CHUNK: u64 = recognizer::CHUNK;
+
     /// Returns the screen for a list. The function must not block.
     pub fn new(is_denied: impl Fn(&Cid) -> bool + Send + Sync + 'static) -> Self {
         let marks = Arc::new(quick_cache::sync::Cache::new(MAX_MARKS));
@@ -113,6 +118,11 @@ impl DenialScreen {
         held_body::open(Recognizer::new(self.clone(), file), body, held, hold).await
     }
 
+    /// Returns whether a response for a path has ended at this offset inside of a chunk. The next one can go on from there.
+    pub fn can_resume(&self, path: &Digest, offset: u64) -> bool {
+        self.seen.open_chunk(path, offset).is_some()
+    }
+
     /// Reads a stored body, and returns the number of bytes that it has checked. Blocks the thread.
     ///
     /// # Errors
@@ -133,6 +143,11 @@ impl ScreenedFile {
     /// Returns the mark by which parts of the file are known, which need not contain a whole chunk.
     fn url_mark(&self) -> Digest {
         sha256(&[&self.url[..], &self.version().unwrap_or_default()].concat())
+    }
+
+    /// Returns the key under which its parts are joined.
+    fn path_mark(&self) -> Digest {
+        sha256(&[&self.path[..], &self.version().unwrap_or_default()].concat())
     }
 
     /// Returns the mark by which the file is known at its first chunk, if the list has only its root.

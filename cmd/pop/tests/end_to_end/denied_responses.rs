@@ -90,14 +90,14 @@ fn a_denied_file_passes_no_zone_from_its_first_moment_until_the_denial_ends() {
     let origin = HttpServer::start(move |request| {
         let parts = Vec::from_iter(request.path().split('/'));
         let file = plain(parts[1].parse().unwrap());
-        let (coding, body) = if request.head.header("accept-encoding").is_some_and(|offer| offer.contains("zstd"))
-        {
-            ("Content-Encoding: zstd\r\n", b"another coding".to_vec())
-        } else if parts[2] == "gzip" {
-            ("Content-Encoding: gzip\r\n", gzip(&file))
-        } else {
-            ("", file)
-        };
+        let (coding, body) =
+            if request.head.header("accept-encoding").is_some_and(|offer| offer.contains("zstd")) {
+                ("Content-Encoding: zstd\r\n", b"another coding".to_vec())
+            } else if parts[2] == "gzip" {
+                ("Content-Encoding: gzip\r\n", gzip(&file))
+            } else {
+                ("", file)
+            };
         let caching = if parts[2] == "private" { "no-store" } else { "max-age=3600" };
         Reply { headers: format!("Cache-Control: {caching}\r\n{coding}"), ..Reply::ok(body) }
     });
@@ -145,6 +145,40 @@ fn a_large_file_that_the_node_never_had_is_broken_off_once_and_then_refused() {
     assert!(first.body.len() < 2 * MIB, "{} bytes", first.body.len());
     for (path, lines) in [("/file", ""), ("/file", "Range: bytes=2500000-\r\n"), ("/file?again", "")] {
         assert_eq!(get(path, lines).head.status, 410, "{path} {lines}");
+    }
+}
+
+#[test]
+fn no_range_of_a_denied_file_passes_a_zone_that_caches_nothing() {
+    let file = |seed: u64| random_bytes(2 * MIB + 1000, seed);
+    let origin = HttpServer::start(move |request| {
+        let file = file(request.path()[1..2].parse().unwrap());
+        let asked =
+            request.head.header("range").and_then(|range| range.strip_prefix("bytes=")?.split_once('-'));
+        let Some((first, last)) = asked else { return Reply::status(404) };
+        let range = first.parse().unwrap()..=last.parse::<usize>().unwrap().min(file.len() - 1);
+        let part = format!("Content-Range: bytes {}-{}/{}", range.start(), range.end(), file.len());
+        let headers = format!("Cache-Control: no-store\r\n{part}\r\n");
+        Reply { status: 206, headers, ..Reply::ok(file[range].to_vec()) }
+    });
+    let origin = origin.unwrap();
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    node.call(&["zone", "add", "a.test", "--origin", &origin.url(), "--app"]).unwrap();
+    std::fs::write(node.file("file"), file(1)).unwrap();
+    node.call(&["add", "file", "--cache-rf", "0"]).unwrap();
+    for seed in [1, 2] {
+        node.call(&["deny", &cid_of(&file(seed))]).unwrap();
+    }
+    // The list has the chunks of the first file, only the root of the second, and nothing of the third.
+    for (seed, expected) in [(1, [410; 3]), (2, [206, 206, 410]), (3, [206; 3])] {
+        for (start, expected) in [2 * MIB + 7, MIB + 7, 7].into_iter().zip(expected) {
+            let lines = format!("Cookie: a=b\r\nRange: bytes={start}-{}\r\n", start + 99);
+            let sent =
+                http::send_to_host(node.gateway().unwrap(), "a.test", &format!("/{seed}?{start}"), &lines);
+            let response = sent.unwrap().read_response().unwrap();
+            assert_eq!(response.head.status, expected, "{seed} {start}");
+            assert_eq!(response.body == file(seed)[start..start + 100], expected == 206);
+        }
     }
 }
 

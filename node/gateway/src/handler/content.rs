@@ -11,6 +11,7 @@ use pop_web_rules::RetrievalRequest;
 
 use crate::content::PriceUnknown;
 use crate::content::resolved_path::{ContentKind, ResolvedPath};
+use crate::reader::denials::to_whole_chunks;
 use crate::reader::{ContentReader, resolve};
 use crate::request::accept::{self, FormatChoice};
 use crate::request::content_request::{ContentRequest, Format, RequestTarget, UrlStyle};
@@ -177,7 +178,10 @@ fn content_reader(
 ) -> ContentReader {
     let RequestTarget { root, segments, .. } = &request.target;
     let cdn_loop = headers::joined(&request.headers, "cdn-loop");
-    let (path, what, bytes) = (segments.clone(), request.what(), request.needed_bytes());
+    let (path, what, mut bytes) = (segments.clone(), request.what(), request.needed_bytes());
+    if state.content.has_denials() {
+        bytes = bytes.map(to_whole_chunks);
+    }
     let retrieval = RetrievalRequest { root: *root, path, what, bytes, cdn_loop, only_backing_store: true };
     let reader = ContentReader::for_client(Arc::clone(state), retrieval, audience, request.may_fetch);
     if only_cached { reader.stored_only() } else { reader }

@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use http::StatusCode;
+use pop_dag::walk::ByteRange;
 use pop_dag::{Cid, DagScope, is_leaf};
-use pop_server::{DeniedFile, HttpError};
+use pop_server::{DenialScreen, DeniedFile, HttpError};
 use pop_units::ByteCount;
 use pop_web_rules::RetrievalProgress;
 use tokio::sync::watch;
@@ -44,5 +45,14 @@ impl ContentReader {
         let gateway = &self.0.gateway;
         self.0.head_deadline.restart(head_timeout(gateway), gateway.settings.limits.response_timeout);
         self.wait_for_progress(&self.0.request.root, progress, known).await
+    }
+}
+
+/// Returns a range with the chunks that the screen needs for this one. Negative offsets count from the end of the file.
+pub(crate) fn to_whole_chunks(ByteRange { from, to }: ByteRange) -> ByteRange {
+    let chunk = DenialScreen::CHUNK.cast_signed();
+    ByteRange {
+        from: if from < 0 { from.saturating_sub(chunk) } else { from - from % chunk },
+        to: to.filter(|last| *last >= 0).map(|last| (last - last % chunk).saturating_add(chunk - 1)),
     }
 }

@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::hash::sha256;
 use pop_dag::{Buf, Cid, unixfs};
-use pop_server::{Encoding, FileSpans, HttpError, ScreenedFile};
+use pop_server::{DenialScreen, Encoding, FileSpans, HttpError, ScreenedFile};
 use pop_units::{ByteCount, name};
 
 use super::content_range::ContentRange;
@@ -209,17 +209,20 @@ async fn screened_body(
     size: u64,
 ) -> Result<Body, HttpError> {
     let url = sha256(&cid.to_bytes());
+    let chunk = DenialScreen::CHUNK;
+    let chunks = range.start - range.start % chunk..range.end.next_multiple_of(chunk).min(size);
     let file = ScreenedFile {
         url,
         path: url,
         validator: None,
         size: Some(size),
-        part: (*range != (0..size)).then(|| range.clone()),
+        part: (chunks != (0..size)).then(|| chunks.clone()),
+        wanted: Some(range.clone()),
         encoding: Encoding::Identity,
         // The store may just have refused the file.
         drops_on_error: true,
     };
-    let body = file_body(cid, reader.clone(), range, size, None).await?;
+    let body = file_body(cid, reader.clone(), &chunks, size, None).await?;
     let body = reader.state().screen.screen(file, body, VecDeque::new()).await;
     let body = body.map_err(|denied| HttpError::new(StatusCode::GONE, denied.to_string()))?;
     Ok(Body::from_stream(body.into_data_stream().try_filter(|data| ready(!data.is_empty()))))

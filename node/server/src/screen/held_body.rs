@@ -1,7 +1,9 @@
 //! A body that lags one chunk behind its sender, so that its bytes have passed the recognizer when they leave.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
@@ -9,7 +11,7 @@ use futures::{FutureExt, StreamExt, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use pop_units::ByteCount;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::recognizer::{CHUNK, Recognizer};
 use super::{DeniedFile, HeldBytes, Hold};
@@ -21,6 +23,8 @@ const LAG: u64 = CHUNK + (64 << 10);
 const PIECE: usize = 8 << 10;
 /// The number of bytes that are hashed before other tasks get the thread.
 const TURN: u64 = 256 << 10;
+/// The time between the held bytes and an error behind them, at which a server closes the connection without a flush.
+const FLUSH_TIME: Duration = Duration::from_millis(100);
 
 struct HeldBody<H> {
     body: Body,
@@ -31,6 +35,9 @@ struct HeldBody<H> {
     /// The frames that these were.
     frames: VecDeque<HeldFrame>,
     size: u64,
+    /// The offset in the file of the oldest one.
+    position: u64,
+    wanted: Range<u64>,
     /// The trailers or the error that follow the data.
     last: Option<Result<Frame<Bytes>, BodyError>>,
 }
@@ -56,8 +63,21 @@ pub(super) async fn open<H: HeldBytes>(
     bytes: H,
     hold: Hold,
 ) -> Result<Body, DeniedFile> {
+    let file = recognizer.file();
+    let position = file.part.as_ref().map_or(0, |part| part.start);
+    let wanted = file.wanted.clone().unwrap_or(0..u64::MAX);
     let recognizer = Some(recognizer);
-    let held = HeldBody { body, recognizer, hold, bytes, frames: VecDeque::new(), size: 0, last: None };
+    let held = HeldBody {
+        body,
+        recognizer,
+        hold,
+        bytes,
+        frames: VecDeque::new(),
+        size: 0,
+        position,
+        wanted,
+        last: None,
+    };
     let next =
         |mut held: HeldBody<H>| async { Ok::<_, BodyError>(held.next().await?.map(|frame| (frame, held))) };
     let mut frames = stream::try_unfold(held, next).boxed().peekable();
@@ -74,6 +94,9 @@ pub(super) async fn open<H: HeldBytes>(
 
 impl<H: HeldBytes> HeldBody<H> {
     async fn next(&mut self) -> Result<Option<Frame<Bytes>>, BodyError> {
+        if self.position >= self.wanted.end {
+            return Ok(None);
+        }
         let mut is_due = false;
         if self.recognizer.is_some() && !self.has_surplus() {
             let due = OptionFuture::from(self.frames.front().map(|frame| sleep_until(frame.due)));
@@ -91,12 +114,22 @@ impl<H: HeldBytes> HeldBody<H> {
             frame.size = frame.size.saturating_sub(ByteCount::of(&data));
             self.size -= ByteCount::of(&data).get();
             self.frames.pop_front_if(|frame| frame.size.is_zero());
-            return Ok(Some(Frame::data(data)));
+            return Ok(Some(Frame::data(self.narrow(&data))));
         }
         match self.last.take() {
+            Some(Err(error)) => sleep(FLUSH_TIME).map(|()| Err(error)).await,
             Some(last) => last.map(Some),
             None => Ok(self.body.frame().await.transpose()?),
         }
+    }
+
+    /// Returns the wanted ones of the next bytes.
+    fn narrow(&mut self, data: &Bytes) -> Bytes {
+        let index =
+            |offset: u64| ByteCount::new(offset.saturating_sub(self.position)).as_usize().min(data.len());
+        let wanted = data.slice(index(self.wanted.start)..index(self.wanted.end));
+        self.position += ByteCount::of(data).get();
+        wanted
     }
 
     /// Returns whether the oldest frame is so far behind that its chunk has passed.

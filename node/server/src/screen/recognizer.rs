@@ -10,7 +10,7 @@ use pop_dag::{Cid, Codec, Multihash};
 use pop_units::ByteCount;
 use sha2::{Digest as _, Sha256};
 
-use super::seen_parts::{OpenChunk, SeenParts};
+use super::seen_parts::OpenChunk;
 use super::{DenialScreen, DeniedFile, ScreenedFile};
 use crate::compression::Encoding;
 
@@ -65,7 +65,9 @@ impl Recognizer {
             Encoding::Gzip | Encoding::Brotli | Encoding::Identity => None,
         };
         let mut sent = Chunks::new(start, u64::MAX);
-        if let Some(open) = screen.seen.open_chunk(&file.url_mark()).filter(|open| open.position == start) {
+        if let Some(open) =
+            screen.seen.open_chunk(&file.path, start).filter(|open| open.file == file.path_mark())
+        {
             sent.start -= start % CHUNK;
             sent.hasher = open.hasher;
         }
@@ -124,14 +126,20 @@ impl Recognizer {
     fn join_other_parts(&mut self, is_end: bool) -> Option<Cid> {
         let Chunks { start, position, ref hasher, ref passed, .. } = self.sent;
         let size = self.file.size.filter(|_| start > 0 || !is_end)?;
-        let is_open = !is_end && position % CHUNK != 0 && position - position % CHUNK >= start;
-        let new = SeenParts {
-            leaves: (start.div_ceil(CHUNK)..).zip(passed.iter().copied()).collect(),
-            open: is_open.then(|| OpenChunk { position, hasher: hasher.clone() }),
-        };
-        let seen = self.screen.seen.add(self.file.url_mark(), new);
-        let is_whole = u64::try_from(seen.leaves.len()) == Ok(size.div_ceil(CHUNK));
-        let leaves = is_whole.then(|| Vec::from_iter(seen.leaves.values().copied()))?;
+        let file = self.file.path_mark();
+        if !is_end && position % CHUNK != 0 && position - position % CHUNK >= start {
+            self.screen.seen.add_open_chunk(
+                self.file.path,
+                position,
+                OpenChunk { file, hasher: hasher.clone() },
+            );
+        }
+        let seen = self
+            .screen
+            .seen
+            .add_leaves(file, (start.div_ceil(CHUNK)..).zip(passed.iter().copied()).collect());
+        let is_whole = u64::try_from(seen.len()) == Ok(size.div_ceil(CHUNK));
+        let leaves = is_whole.then(|| Vec::from_iter(seen.values().copied()))?;
         find_denied_root(&self.screen, &self.file, &leaves, size)
     }
 

@@ -5,30 +5,29 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pop_dag::hash::Digest;
-use quick_cache::Weighter;
-use quick_cache::unsync::Cache;
+use quick_cache::{Weighter, sync, unsync};
 use sha2::Sha256;
 
 /// The number of leaves of all files, which take about 12 MiB. Beyond it, rarely used files are forgotten.
 const MAX_WEIGHT: u64 = 1 << 18;
 /// The number of leaves that need as much memory as a file without any.
 const FILE_WEIGHT: u64 = 16;
+/// The number of chunks in which a response has ended.
+const MAX_OPEN: usize = 1024;
 
-/// The files by the marks of their URLs.
-pub(super) struct SeenFiles(Mutex<Cache<Digest, Arc<SeenParts>, ByLeaves>>);
+/// The digests of the chunks of a file by their numbers.
+pub(super) type Leaves = BTreeMap<u64, Digest>;
 
-#[derive(Clone, Default)]
-pub(super) struct SeenParts {
-    /// The digests of chunks by their numbers.
-    pub(super) leaves: BTreeMap<u64, Digest>,
-    pub(super) open: Option<OpenChunk>,
+pub(super) struct SeenFiles {
+    leaves: Mutex<unsync::Cache<Digest, Arc<Leaves>, ByLeaves>>,
+    /// By the path, and the offset of the next byte.
+    open: sync::Cache<(Digest, u64), OpenChunk>,
 }
 
-/// The chunk in which the last response has ended.
+/// A chunk in which a response has ended.
 #[derive(Clone)]
 pub(super) struct OpenChunk {
-    /// The offset in the file of its next byte.
-    pub(super) position: u64,
+    pub(super) file: Digest,
     pub(super) hasher: Sha256,
 }
 
@@ -37,27 +36,32 @@ struct ByLeaves;
 
 impl SeenFiles {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Cache::with_weighter(MAX_WEIGHT, ByLeaves)))
+        Self {
+            leaves: Mutex::new(unsync::Cache::with_weighter(MAX_WEIGHT, ByLeaves)),
+            open: sync::Cache::new(MAX_OPEN),
+        }
     }
 
-    pub(super) fn open_chunk(&self, mark: &Digest) -> Option<OpenChunk> {
-        self.0.lock().get(mark)?.open.clone()
+    pub(super) fn open_chunk(&self, path: &Digest, offset: u64) -> Option<OpenChunk> {
+        self.open.get(&(*path, offset))
     }
 
-    /// Adds what a response has shown, and returns all that is known of its file.
-    pub(super) fn add(&self, mark: Digest, new: SeenParts) -> Arc<SeenParts> {
-        let mut files = self.0.lock();
-        let mut seen = files.remove(&mark).map(|(_, seen)| seen).unwrap_or_default();
-        let parts = Arc::make_mut(&mut seen);
-        parts.leaves.extend(new.leaves);
-        parts.open = new.open;
-        files.insert(mark, Arc::clone(&seen));
-        seen
+    pub(super) fn add_open_chunk(&self, path: Digest, offset: u64, chunk: OpenChunk) {
+        self.open.insert((path, offset), chunk);
+    }
+
+    /// Adds the leaves that a response has shown, and returns all that are known of its file.
+    pub(super) fn add_leaves(&self, file: Digest, new: Leaves) -> Arc<Leaves> {
+        let mut files = self.leaves.lock();
+        let mut leaves = files.remove(&file).map(|(_, leaves)| leaves).unwrap_or_default();
+        Arc::make_mut(&mut leaves).extend(new);
+        files.insert(file, Arc::clone(&leaves));
+        leaves
     }
 }
 
-impl Weighter<Digest, Arc<SeenParts>> for ByLeaves {
-    fn weight(&self, _: &Digest, seen: &Arc<SeenParts>) -> u64 {
-        u64::try_from(seen.leaves.len()).unwrap_or(MAX_WEIGHT) + FILE_WEIGHT
+impl Weighter<Digest, Arc<Leaves>> for ByLeaves {
+    fn weight(&self, _: &Digest, leaves: &Arc<Leaves>) -> u64 {
+        u64::try_from(leaves.len()).unwrap_or(MAX_WEIGHT) + FILE_WEIGHT
     }
 }

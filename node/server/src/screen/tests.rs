@@ -46,6 +46,7 @@ fn head(size: Option<usize>) -> ScreenedFile {
         validator: None,
         size,
         part: None,
+        wanted: None,
         encoding: Encoding::Identity,
         drops_on_error: false,
     }
@@ -184,5 +185,24 @@ async fn the_part_that_completes_a_denied_file_does_not_pass() {
             }
             assert_eq!(pass_part(&screen, sent, last_part.clone()).await, last, "{size}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reader_gets_only_the_wanted_part_of_whole_chunks() {
+    let file = Bytes::from(random_bytes(3 * MIB, 1));
+    let screen = denying(Vec::new()).0;
+    let offsets = |range: Range<usize>| Some(range.start.try_into().unwrap()..range.end.try_into().unwrap());
+    for wanted in [MIB..MIB + 1, MIB + 70_000..2 * MIB + 5, 3 * MIB - 1..3 * MIB] {
+        let frames =
+            Vec::from_iter(file[MIB..].chunks(50_000).map(|data| Ok::<_, Infallible>(data.to_vec())));
+        let head = ScreenedFile {
+            part: offsets(MIB..3 * MIB),
+            wanted: offsets(wanted.clone()),
+            ..head(Some(3 * MIB))
+        };
+        let body =
+            screen.screen(head, Body::from_stream(stream::iter(frames)), VecDeque::new()).await.unwrap();
+        assert!(body.collect().await.unwrap().to_bytes() == file.slice(wanted));
     }
 }

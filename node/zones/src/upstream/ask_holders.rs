@@ -98,7 +98,7 @@ impl Upstream {
         body: &RequestBody,
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
         let mut head = request.own_head();
-        self.limit_codings(&mut head);
+        self.limit_codings(request, &mut head);
         self.ask_holders(request, head, body, self.silence(&request.zone)).await
     }
 }

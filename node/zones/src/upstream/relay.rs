@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, Method, Response};
+use http::{HeaderMap, Method, Response, header};
 use pop_server::hosts::Body;
 use tokio::time::timeout;
 
 use super::reply::Reply;
+use super::screen::sent_part;
 use super::{FAILED, Upstream};
 use crate::cluster::members::MemberOrder;
 use crate::failure::Failure;
 use crate::origin::RequestBody;
 use crate::request::head::Head;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::rules::range::WantedRange;
 use crate::zone::Role;
 
 /// The number of members that are tried for a read.
@@ -34,6 +36,8 @@ struct Exchange<'a> {
     failed: Vec<u32>,
     /// The time for each further source, once the origin was silent for one.
     shorter: Option<Duration>,
+    /// The range that replaces that of the request.
+    wider: Option<WantedRange>,
 }
 
 impl Upstream {
@@ -41,9 +45,8 @@ impl Upstream {
     /// that nobody stores would depend on them for nothing.
     pub(crate) async fn relay(&self, request: &ZoneRequest, body: Body) -> Result<Reply, Failure> {
         let _permit = self.admit(request)?;
-        let reply =
-            Exchange::new(self, request, request.method.clone(), None, body_of(request, body)).run().await?;
-        self.screen(request, reply).await
+        let mut exchange = Exchange::new(self, request, request.method.clone(), None, body_of(request, body));
+        if self.screens() { Box::pin(exchange.fetch_screened()).await } else { exchange.run().await }
     }
 
     /// Sends a `GET` or `HEAD` with further headers, first to the members that may have stored its response.
@@ -55,12 +58,7 @@ impl Upstream {
     ) -> Result<Reply, Failure> {
         let _permit = self.admit(request)?;
         let mut exchange = Exchange::new(self, request, method, Some(&extra), RequestBody::default());
-        let owners = exchange.members().before;
-        let reply = match Box::pin(exchange.ask_members(owners, MAX_TRIED)).await {
-            Some(reply) => reply,
-            None => Box::pin(exchange.run()).await?,
-        };
-        self.screen(request, reply).await
+        if self.screens() { Box::pin(exchange.fetch_screened()).await } else { exchange.fetch().await }
     }
 }
 
@@ -72,7 +70,52 @@ impl<'a> Exchange<'a> {
         extra: Option<&'a HeaderMap>,
         body: RequestBody,
     ) -> Self {
-        Self { upstream, request, method, extra, body, tried: 0, failed: Vec::new(), shorter: None }
+        Self {
+            upstream,
+            request,
+            method,
+            extra,
+            body,
+            tried: 0,
+            failed: Vec::new(),
+            shorter: None,
+            wider: None,
+        }
+    }
+
+    /// Asks the members that may have stored the response to a read, and then the holders or the origins.
+    async fn fetch(&mut self) -> Result<Reply, Failure> {
+        let owners = if self.extra.is_some() { self.members().before } else { Vec::new() };
+        match Box::pin(self.ask_members(owners, MAX_TRIED)).await {
+            Some(reply) => Ok(reply),
+            None => Box::pin(self.run()).await,
+        }
+    }
+
+    /// Like [`Self::fetch`], with only the bytes that have passed the deny list. It asks for the whole chunks around a range, and
+    /// again for the range alone if the origin does not send them.
+    async fn fetch_screened(&mut self) -> Result<Reply, Failure> {
+        let Self { upstream, request, .. } = *self;
+        let wanted = WantedRange::parse(self.extra.unwrap_or(&request.conditions))
+            .filter(|_| self.method == Method::GET && !request.sends_body());
+        self.wider = wanted.and_then(|wanted| upstream.to_whole_chunks(request, wanted));
+        let mut reply = self.fetch().await?;
+        let sent = sent_part(&reply);
+        let part = wanted.zip(sent).and_then(|(wanted, sent)| {
+            let range = wanted.within(sent.size).filter(|range| sent.range.contains(&range.start))?;
+            Some(range.start..range.end.min(sent.range.end))
+        });
+        if self.wider.take().is_some() {
+            if part.is_some() {
+                return upstream.screen_part(request, reply, part).await;
+            }
+            if matches!(reply.status.as_u16(), 206 | 400 | 403 | 413 | 416) {
+                drop(reply);
+                self.tried = 0;
+                reply = self.fetch().await?;
+            }
+        }
+        upstream.screen(request, reply).await
     }
 
     /// Asks the holders or the origins.
@@ -160,7 +203,10 @@ impl<'a> Exchange<'a> {
         let request = self.request;
         let mut head =
             self.extra.map_or_else(|| request.own_head(), |extra| request.head(self.method.clone(), extra));
-        self.upstream.limit_codings(&mut head);
+        self.upstream.limit_codings(request, &mut head);
+        if let Some(range) = self.wider {
+            head.set(header::RANGE, Some(range.to_value()));
+        }
         head
     }
 

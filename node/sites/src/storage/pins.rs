@@ -177,16 +177,16 @@ impl Sites {
     }
 
     /// Like [`Self::pin`], with the cause of a failure.
-    pub(crate) async fn try_pin(&self, site: &str, version: Bundle) -> Result<(), PinFailure> {
-        let size = version.size;
-        let bundle = version.cid.0;
-        let key = format!("{site}/{bundle}");
+    pub(crate) async fn try_pin(&self, site: &str, bundle: Bundle) -> Result<(), PinFailure> {
+        let size = bundle.size;
+        let cid = bundle.cid.0;
+        let key = format!("{site}/{cid}");
         let prepare = move |store: &Store| {
-            let (guard, state) = (store.protect(&bundle), store.state());
+            let (guard, state) = (store.protect(&cid), store.state());
             // No source can complete a bundle from which the owner has deleted a denied file.
-            let stored = store.ref_meta(&bundle)?;
+            let stored = store.ref_meta(&cid)?;
             let stored =
-                stored.filter(|found| found.complete || (found.pinned && store.has_lost_denied(&bundle)));
+                stored.filter(|found| found.complete || (found.pinned && store.has_lost_denied(&cid)));
             // A bundle stays given up until it is back, so that a failed rollback starts no retries.
             if state.get(PINS, key.as_bytes())?.is_none_or(|value| value == GIVEN_UP && stored.is_some()) {
                 state.apply(Batch::new().put(PINS, key, []).use_reserve())?;
@@ -194,7 +194,7 @@ impl Sites {
             Ok((guard, stored))
         };
         // A deploy can bring back the files of a removed version.
-        let _permit = self.0.parts.store.permit_retrieval(&bundle);
+        let _permit = self.0.parts.store.permit_retrieval(&cid);
         let (_guard, stored) = self.with_store(prepare).await?;
         if stored.is_none() {
             let (parts, capacity) = (&self.0.parts, self.0.parts.store.capacity());
@@ -214,16 +214,16 @@ impl Sites {
                 .into());
             }
             let choice = SourceChoice::Only(sources);
-            let refused = parts.retriever.retrieve_undenied(bundle, &choice, FETCH_TIMEOUT).await?;
+            let refused = parts.retriever.retrieve_undenied(cid, &choice, FETCH_TIMEOUT).await?;
             if !refused.is_empty() {
                 let private = parts.private.clone();
-                self.with_store(move |store| extend_denials(store, &private, version, &refused)).await?;
+                self.with_store(move |store| extend_denials(store, &private, bundle, &refused)).await?;
             }
         }
         if !stored.is_some_and(|found| found.pinned) {
-            self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await?;
+            self.with_store(move |store| Ok(store.set_pinned(&cid, true)?)).await?;
         }
-        self.set_ready(site, bundle, true);
+        self.set_ready(site, cid, true);
         Ok(())
     }
 

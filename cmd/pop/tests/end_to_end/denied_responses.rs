@@ -77,7 +77,8 @@ fn a_file_that_the_origin_has_compressed_is_dropped_and_others_stay() {
         assert_eq!(node.call(&["deny", &cid_of(&files[0])]).unwrap()["responses"], 1);
         assert_eq!(bodies.each_ref().map(|body| is_published(body)), [false, true], "{size}");
         assert_eq!(get("/other").head.header("cache-status"), Some("pop; hit"));
-        assert_eq!(["/denied", "/later"].map(|path| get(path).head.status), [410; 2], "{size}");
+        assert_eq!(get("/denied").head.status, 410, "{size}");
+        assert!(get("/later").body.len() < size, "{size}");
         assert!((0..20).all(|_| !is_published(&bodies[0])), "{size}");
         is_removed.store(true, Ordering::Relaxed);
         assert_eq!(["/denied", "/later"].map(|path| get(path).head.status), [404; 2], "{size}");

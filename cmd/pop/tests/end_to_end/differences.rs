@@ -246,7 +246,7 @@ fn a_zone_uses_no_compressed_copy_of_a_denied_file() {
     assert!(!gets_difference(&visitor, 3));
     let before = requests.load(Ordering::Relaxed);
     for count in 1..3 {
-        assert!(!gets_difference(&visitor, 2));
+        assert_eq!(visitor.clone().load(&url(2)).unwrap().head.status, 410);
         assert_eq!(requests.load(Ordering::Relaxed), before + count);
     }
 }

@@ -218,6 +218,6 @@ async fn a_file_in_slices_is_no_hit_once_its_cid_is_denied() {
         add_content(input, &ChunkingOptions::default(), &mut pop_dag::MemoryBlocks::new(), &mut |_| {});
     let plan = pop_store::DenialPlan::new(whole.unwrap().cid, vec![node.store.clone()]).unwrap();
     node.store.deny(&plan, 0).unwrap();
-    assert!(node.get("/x", "").await.is(200, &data));
+    assert!(node.get("/x", "").await.is(410, b"this file was removed\n"));
     assert_eq!(file.lock().requests, ["all", "all"]);
 }

@@ -13,6 +13,7 @@
 //! `instant-acme` implements the protocol. Crates that also renew certificates retry a failed order within seconds,
 //! which causes public authorities to lock out the name, and wait for responses without a timeout.
 
+mod account;
 mod attempt;
 #[cfg(test)]
 mod backoff_tests;

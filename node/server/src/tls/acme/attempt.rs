@@ -11,7 +11,7 @@ use super::client::AuthorityClient;
 use super::open_order::OpenOrder;
 use super::order::{self, OrderError, store_backoff};
 use super::renewal_time::{Backoff, MAX_ACCOUNT_PAUSE};
-use super::{AcmeRenewal, renewal_info};
+use super::{AcmeRenewal, account, renewal_info};
 
 /// The time limit for an order. Most authorities need seconds, slow ones minutes.
 pub(super) const ORDER_TIMEOUT: Duration = Duration::from_secs(600);
@@ -103,7 +103,7 @@ impl AcmeRenewal {
     async fn order(&mut self, attempt: &mut Attempt) -> Result<String, OrderError> {
         let tries_both = std::mem::take(&mut self.is_requested) || self.backoff.failures == 0;
         let client = attempt.client.insert(AuthorityClient::new(self.config.load_roots()?, &self.provider)?);
-        let account = order::load_or_create_account(&self.config, &self.cache, client).await?;
+        let account = account::load_or_create(&self.config, &self.cache, client).await?;
         if let Some(open) = OpenOrder::read(&self.config, &self.cache) {
             if let Some(pem) = open.resume(&account).await? {
                 return Ok(pem);

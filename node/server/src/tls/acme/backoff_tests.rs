@@ -1,7 +1,5 @@
 //! Failed orders, with an authority that rejects all of them. `pebble` has no rate limits.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::TokioIo;
@@ -30,7 +28,7 @@ struct Rejection {
 struct RejectingAuthority {
     folder: TempDir,
     url: String,
-    orders: Arc<AtomicUsize>,
+    paths: Arc<parking_lot::Mutex<Vec<String>>>,
     _task: JoinSet<()>,
 }
 
@@ -50,11 +48,13 @@ impl RejectingAuthority {
         .unwrap();
         let acceptor = tokio_rustls::TlsAcceptor::from(acceptor.shared_config().unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, orders) =
-            (format!("https://{}", listener.local_addr().unwrap()), Arc::<AtomicUsize>::default());
-        let (base, counter, mut task) = (url.clone(), Arc::clone(&orders), JoinSet::new());
+        let (url, paths) = (
+            format!("https://{}", listener.local_addr().unwrap()),
+            Arc::<parking_lot::Mutex<Vec<_>>>::default(),
+        );
+        let (base, log, mut task) = (url.clone(), Arc::clone(&paths), JoinSet::new());
         let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
-            counter.fetch_add(usize::from(request.uri().path() == "/order"), Ordering::SeqCst);
+            log.lock().push(request.uri().path().to_owned());
             std::future::ready(respond(&base, request.uri().path(), &rejection))
         });
         task.spawn(async move {
@@ -65,7 +65,7 @@ impl RejectingAuthority {
                 connections.spawn(builder.serve_connection(TokioIo::new(stream), service.clone()));
             }
         });
-        Self { folder, url, orders, _task: task }
+        Self { folder, url, paths, _task: task }
     }
 
     fn node(&self, name: &str, options: &AcmeOptions) -> AcmeRenewal {
@@ -90,7 +90,11 @@ impl RejectingAuthority {
     }
 
     fn orders(&self) -> usize {
-        self.orders.load(Ordering::SeqCst)
+        self.count("/order")
+    }
+
+    fn count(&self, path: &str) -> usize {
+        self.paths.lock().iter().filter(|asked| *asked == path).count()
     }
 }
 
@@ -102,6 +106,8 @@ fn respond(base: &str, path: &str, rejection: &Rejection) -> http::Result<http::
         let (kind, detail) = rejection.problem.split_once(": ").unwrap_or((rejection.problem, ""));
         let problem = json!({ "type": format!("urn:ietf:params:acme:error:{kind}"), "detail": detail });
         (response.status(rejection.status).header("retry-after", &rejection.retry_after), problem)
+    } else if path == "/1" {
+        (response, json!({ "status": "valid" }))
     } else if path == "/slow" {
         let status = if rejection.problem == "invalid" { "invalid" } else { "processing" };
         let order = json!({ "status": status, "authorizations": [], "finalize": url("finalize") });
@@ -306,4 +312,28 @@ async fn a_wildcard_that_fails_covers_no_name() {
     }
     assert_eq!(status().covered_by, None);
     assert!(status().error.unwrap().contains("rejectedIdentifier"));
+}
+
+#[tokio::test]
+async fn the_account_follows_its_settings() {
+    let authority = RejectingAuthority::start(403, "rejectedIdentifier", "").await;
+    let key = authority.folder.path().join("key");
+    std::fs::write(&key, "a2V5").unwrap();
+    // The settings, and the numbers of new accounts and of changed contacts after an order with them.
+    for (contact, key_id, expected) in [
+        (None, None, [1, 0]),
+        (Some("a@example.org"), None, [1, 1]),
+        (Some("a@example.org"), None, [1, 1]),
+        (Some("a@example.org"), Some("one"), [2, 1]),
+        (Some("b@example.org"), None, [2, 2]),
+        (Some("b@example.org"), Some("one"), [2, 2]),
+        (Some("b@example.org"), Some("two"), [3, 2]),
+    ] {
+        let external_account =
+            key_id.map(|id| crate::settings::ExternalAccount::new(id.to_owned(), key.clone()));
+        let mut node = authority.node(NAME, &AcmeOptions { external_account, ..AcmeOptions::default() });
+        node.config.contact = contact.map(str::to_owned);
+        node.renew().await;
+        assert_eq!(["/account", "/1"].map(|path| authority.count(path)), expected, "{contact:?} {key_id:?}");
+    }
 }

@@ -1,12 +1,12 @@
-//! A certificate order up to its finalization: the account and the challenges.
+//! A certificate order up to its finalization, with its challenges.
 
 use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use instant_acme::{
-    Account, AccountCredentials, AuthorizationState, AuthorizationStatus, CertificateIdentifier,
-    ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AuthorizationState, AuthorizationStatus, CertificateIdentifier, ChallengeType, Identifier,
+    NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use pop_http::server::TlsError;
 use pop_os::text::error_chain;
@@ -14,7 +14,6 @@ use tracing::warn;
 
 use super::cache::AcmeCache;
 use super::challenges::{Answers, Challenges};
-use super::client::AuthorityClient;
 use super::config::AcmeConfig;
 use super::renewal_time::Backoff;
 
@@ -240,44 +239,6 @@ async fn find_failed_challenge(order: &mut Order, has_alternative: bool) -> Opti
     None
 }
 
-/// Returns the stored ACME account, or creates a new one with the authority.
-pub(super) async fn load_or_create_account(
-    config: &AcmeConfig,
-    cache: &AcmeCache,
-    client: &AuthorityClient,
-) -> Result<Account, OrderError> {
-    let builder = || Account::builder_with_http(Box::new(client.clone()));
-    if let Some(json) = cache.read_account()? {
-        match serde_json::from_slice::<AccountCredentials>(&json) {
-            Ok(credentials) => match builder().from_credentials(credentials).await {
-                Err(error @ (instant_acme::Error::KeyRejected | instant_acme::Error::Crypto)) => {
-                    warn!(%error, "the key of the cached account is damaged; creating a new one");
-                }
-                account => return Ok(account?),
-            },
-            Err(error) => warn!(%error, "cached account is invalid; creating a new one"),
-        }
-    }
-    let contact = config.contact.as_deref().map(contact_url);
-    let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
-    let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-    let external = config.load_external_account()?;
-    let (account, credentials) =
-        match builder().create(&new, config.directory.clone(), external.as_ref()).await {
-            Err(error) if external.is_none() && has_type(&error, "externalAccountRequired") => {
-                return Err(OrderError::ExternalAccount);
-            }
-            created => created?,
-        };
-    cache.store_account(&serde_json::to_vec(&credentials)?)?;
-    Ok(account)
-}
-
-/// Returns a contact as a URL. Email addresses get the scheme `mailto:`.
-fn contact_url(contact: &str) -> String {
-    if contact.contains(':') { contact.to_owned() } else { format!("mailto:{contact}") }
-}
-
 /// Removes the stored account if an error says that the authority does not know it, so that the next order creates one.
 /// Returns whether it was removed.
 pub(super) fn forget_unknown_account(error: &OrderError, cache: &AcmeCache) -> bool {
@@ -302,7 +263,7 @@ pub(super) fn store_backoff(cache: &AcmeCache, backoff: &Backoff) {
 }
 
 /// Returns whether an error is a problem of this type (RFC 8555, section 6.7).
-fn has_type(error: &instant_acme::Error, name: &str) -> bool {
+pub(super) fn has_type(error: &instant_acme::Error, name: &str) -> bool {
     matches!(error, instant_acme::Error::Api(problem) if is_problem(problem, name))
 }
 

@@ -455,7 +455,7 @@ async fn pebble_moves_the_renewal_with_ari() {
 
     // The order has named the certificate that it replaces, so pebble accepts no second replacement.
     let client = AuthorityClient::new(node.config.load_roots().unwrap(), &node.provider).unwrap();
-    let account = order::load_or_create_account(&node.config, &node.cache, &client).await.unwrap();
+    let account = account::load_or_create(&node.config, &node.cache, &client).await.unwrap();
     let names = [instant_acme::Identifier::Dns(NAMES[0].to_owned())];
     let again = instant_acme::NewOrder::new(&names)
         .replaces(renewal_info::certificate_id(certificate(&node)).unwrap());

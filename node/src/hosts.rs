@@ -3,6 +3,7 @@
 mod copies;
 pub(crate) mod list;
 pub(crate) mod model;
+pub(crate) mod takeover;
 pub(crate) mod undeclared;
 
 use std::collections::BTreeSet;

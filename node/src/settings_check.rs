@@ -137,7 +137,12 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<SubjectFinding> {
     });
     let unserved = problems::of_gateway(node).and_then(|problem| problem.finding());
     let unserved = unserved.map(|finding| SubjectFinding::new(Vec::new(), finding));
-    let rules = node.zones.unmatched_rules().into_iter().chain(node.cluster_zones.holder_conflicts());
+    let rules = node
+        .zones
+        .unmatched_rules()
+        .into_iter()
+        .chain(node.cluster_zones.holder_conflicts())
+        .chain(crate::zones::maintenance::findings(node));
     hidden.chain(crate::cluster::own_names::findings(node, &config)).chain(unserved).chain(rules).collect()
 }
 

@@ -36,6 +36,9 @@ enum HostCommand {
         old: String,
         /// New name, like shop.example.org
         new: String,
+        /// Take the name from the wildcard of another member
+        #[arg(long)]
+        take_over: bool,
     },
     /// Remove a host with its site, zones, protection and users
     Rm {
@@ -53,10 +56,10 @@ pub(crate) async fn run(args: HostArgs, context: &Context) -> Result<(), Error> 
             return Err(Error::new(ErrorCode::Usage, format!("unexpected argument {name:?}"))
                 .with_hint("write the name last, like `pop host rm NAME`"));
         }
-        (None, Some(HostCommand::Rename { old, new })) => {
+        (None, Some(HostCommand::Rename { old, new, take_over })) => {
             let hosts = Hosts::connect(context).await?;
             let old = parse_name(&old)?;
-            let changed = rename(&hosts, &old, parse_name(&new)?).await?;
+            let changed = rename(&hosts, &old, parse_name(&new)?, take_over).await?;
             output.show(&changed, |changed| format!("renamed {old} to {}", changed.host.host));
             notes::print_warnings(&changed, context);
             warn_of_default_host(&hosts, &old, &changed.host.host, context).await;
@@ -93,14 +96,14 @@ async fn show(name: Option<&str>, context: &Context) -> Result<(), Error> {
 }
 
 /// Renames the host that has exactly this name, so that the name of an alias or a preview does not move its whole host.
-async fn rename(hosts: &Hosts<'_>, old: &str, to: String) -> Result<ChangedHost, Error> {
+async fn rename(hosts: &Hosts<'_>, old: &str, to: String, take_over: bool) -> Result<ChangedHost, Error> {
     let found = hosts.find(old).await?.ok_or_else(|| hosts.missing(old))?.host;
     // A rename that was interrupted has already made the old name an alias.
     if found != old && found != to {
         let error = Error::new(ErrorCode::Usage, format!("{old} is only an alias or a preview of {found}"));
         return Err(error.with_hint(format!("to rename that host, run `pop host rename {found} {to}`")));
     }
-    hosts.change(old, vec![HostChange::Rename { to }]).await
+    hosts.change(old, vec![HostChange::Rename { to, take_over }]).await
 }
 
 /// Warns if `default_host` has the former name of a host.

@@ -181,6 +181,7 @@ async fn serve(args: ServeArgs, context: &Context) -> Result<(), Error> {
 
 /// Adds a name to a node that runs in another process. Fails unless the name becomes live.
 async fn add_to_node(client: &Client, named: &Named, context: &Context) -> Result<(), Error> {
+    let is_repeated = application::is_repeated(client, named, context).await?;
     let endpoint = publish::add_name(client, named, Redeploy::Always, context).await?;
     let outcome = Observer::new(client, &endpoint).await?.settle(context.output).await?;
     if let Some(problem) = &outcome.problem {
@@ -190,6 +191,10 @@ async fn add_to_node(client: &Client, named: &Named, context: &Context) -> Resul
         return Err(
             error.with_hint(format!("{step}; the name stays set up, and this command checks it again"))
         );
+    }
+    // Until the application answers, its stored responses are all that visitors get.
+    if is_repeated {
+        application::purge(client, named, context).await?;
     }
     report::show(&endpoint, &outcome, context);
     Ok(())

@@ -41,6 +41,9 @@ pub(crate) enum SiteCommand {
         site: String,
         /// Host name that redirects to the site, like example.org
         alias: String,
+        /// Take the name from the wildcard of another member
+        #[arg(long)]
+        take_over: bool,
     },
     /// List the sites with their current versions, aliases and previews
     List,
@@ -128,8 +131,10 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
             params.no_fallback = Some(no_fallback);
             show_deploy(&client, finish(client.site_promote(params).await?, output).await?, output).await?;
         }
-        SiteCommand::Alias { site, alias } => {
-            let added = client.site_alias(SiteAliasParams::new(site, alias)).await?;
+        SiteCommand::Alias { site, alias, take_over } => {
+            let mut params = SiteAliasParams::new(site, alias);
+            params.take_over = take_over.then_some(true);
+            let added = client.site_alias(params).await?;
             output.show(&added, |added| format!("{} redirects to {}", added.alias, added.site));
             added.warnings.iter().filter(|_| !output.json).for_each(|warning| print_warning(warning, output));
             warn_of_missing(&added.missing, output);
@@ -211,11 +216,11 @@ async fn warn_if_hidden(client: &Client, name: Option<&str>, context: &Context) 
 pub(crate) async fn deploy_folder(
     site: &str,
     folder: &Path,
-    has_login: bool,
+    options: &pop_rpc::ZoneEdit,
     client: &Client,
     context: &Context,
 ) -> Result<SiteChange, Error> {
-    DeployArgs::new(site.to_owned(), folder.to_owned(), has_login).deploy(client, context).await
+    DeployArgs::new(site.to_owned(), folder.to_owned(), options).deploy(client, context).await
 }
 
 /// Returns the host name of a preview. Fails for a site that only has the name of one.

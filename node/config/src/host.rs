@@ -187,7 +187,7 @@ pub fn find_name(config: &Config, text: &str) -> Option<String> {
 pub fn apply(host: &Host, changes: &[HostChange]) -> Result<Host, HostError> {
     check_name(&host.name)?;
     let after = match changes {
-        [HostChange::Rename { to }] => rename::rename(host, to)?,
+        [HostChange::Rename { to, .. }] => rename::rename(host, to)?,
         [HostChange::Remove] => rename::remove(host)?,
         _ => edit(host, changes)?,
     };

@@ -21,6 +21,7 @@ use std::str::FromStr;
 
 use pop_rpc::AccessEntry;
 use pop_units::HumanDuration;
+use pop_web_rules::{Remark, SiteRedirects};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -95,6 +96,12 @@ pub struct ZonePolicy {
     pub set_headers: Vec<String>,
     /// The names of the headers that are removed from all responses.
     pub remove_headers: Vec<String>,
+    /// The redirects, each as a line of `_redirects`. The first one that matches applies.
+    pub redirects: Vec<String>,
+    /// Whether all visitors get 503 and the error page.
+    pub maintenance: bool,
+    /// The public site whose start page browsers get while the origin is down or in maintenance.
+    pub error_page: Option<String>,
     /// The name of a further header in which the origins get the visitor's address.
     pub client_address_header: Option<String>,
     /// Whether `PURGE` from the address of an origin purges its URL.
@@ -266,6 +273,11 @@ impl ZonePolicy {
     /// Returns the headers of `request_headers`, or none if one is invalid.
     pub fn headers_for_origin(&self) -> http::HeaderMap {
         self.parse_request_headers().unwrap_or_default()
+    }
+
+    /// Returns the rules of `redirects` for the zone with a name, and a remark for each line that is skipped.
+    pub fn parse_redirects(&self, name: &str) -> (SiteRedirects, Vec<Remark>) {
+        SiteRedirects::parse(&self.redirects.join("\n"), name)
     }
 
     /// Returns the options without the origins and the rules, and without the values of headers.

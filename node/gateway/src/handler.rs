@@ -5,6 +5,7 @@
 
 mod content;
 mod differences;
+mod error_page;
 mod hit;
 mod names;
 mod own_paths;
@@ -24,7 +25,8 @@ use http_body_util::BodyExt;
 use pop_server::request::host;
 use pop_server::{
     AdmittedRequest, ClientConnection, Declined, HandlerContext, HealthCheck, HostCommand, HostCounters,
-    HttpError, Peer, Route, Target, Visitor, Wait, dictionary, forward, until_revoked, watch_head,
+    HttpError, OutagePage, Peer, Route, Target, Visitor, Wait, dictionary, forward, until_revoked,
+    watch_head,
 };
 
 use self::differences::DifferenceRequest;
@@ -64,6 +66,7 @@ pub(crate) fn handle(
         }
         hosted = hosted.map(|route| route.narrowed(&visitor, &mut head).unwrap_or(route));
         let route = hosted.as_ref().unwrap_or(&state.own_route);
+        let is_head = head.method == Method::HEAD;
         let mut response = if let Err(error) =
             route.filters.on_request(&state.filters, &visitor, &mut head).await
         {
@@ -107,6 +110,11 @@ pub(crate) fn handle(
             }
         };
         route.filters.on_response(&mut response);
+        if let Some(site) = &route.settings.error_page
+            && response.extensions().get::<OutagePage>().is_some()
+        {
+            Box::pin(error_page::insert(&state, site, &visitor, is_head, &mut response)).await;
+        }
         if let Some(counters) = &route.counters {
             response.extensions_mut().insert(Arc::clone(counters));
         }

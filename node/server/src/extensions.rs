@@ -141,3 +141,7 @@ pub struct NoTimeLimit;
 
 /// The start of the paths of forwarded links. What follows is secret, and is not logged.
 pub const LINK_PATH: &str = "/.pop/link/";
+
+/// An extension of the page that tells a browser that a site is down. The owner can have another one.
+#[derive(Clone, Copy, Debug)]
+pub struct OutagePage;

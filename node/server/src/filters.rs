@@ -8,12 +8,14 @@
 pub(crate) mod access;
 mod authority;
 pub(crate) mod https;
+mod maintenance;
 mod networks;
 mod no_cache;
 mod noindex;
 pub(crate) mod private_caching;
 pub(crate) mod private_name;
 mod purge;
+mod redirects;
 mod registry_login;
 mod secret_url;
 
@@ -24,6 +26,7 @@ use futures::future::BoxFuture;
 use http::Response;
 use http::request::Parts;
 use pop_rpc::AccessEntry;
+use pop_web_rules::SiteRedirects;
 
 use self::access::Access;
 use self::access::password::PasswordChecks;
@@ -54,6 +57,12 @@ pub struct FilterSettings {
     pub accepts_purge: bool,
     /// Whether the clients of registries are asked for a login.
     pub offers_registry_login: bool,
+    /// The redirects of a zone, if it has any.
+    pub redirects: Option<Arc<SiteRedirects>>,
+    /// Whether all other requests get 503.
+    pub is_in_maintenance: bool,
+    /// The site whose start page replaces an [`OutagePage`](crate::OutagePage).
+    pub error_page: Option<String>,
 }
 
 /// What the filters of all routes of a listener share.
@@ -125,6 +134,9 @@ impl Filters {
             is_unlisted,
             accepts_purge,
             offers_registry_login,
+            redirects,
+            is_in_maintenance,
+            error_page: _,
         } = settings;
         let is_private = settings.guards().any(|guard| guard.is_private());
         let needs_login =
@@ -146,6 +158,8 @@ impl Filters {
         let has_users = further_access.iter().any(|guard| guard.has_login() || guard.has_forward_auth());
         filters.extend([
             further_access.iter().any(|guard| guard.is_private()).then(|| boxed(PrivateName { has_users })),
+            redirects.clone().map(|rules| except_purge(boxed(redirects::Redirects(rules)))),
+            is_in_maintenance.then(|| except_purge(boxed(maintenance::Maintenance))),
             is_private.then(|| boxed(private_caching::PrivateCaching)),
             has_secret_url.then(|| boxed(secret_url::SecretUrl)),
             is_unlisted.then(|| boxed(noindex::NoIndex)),

@@ -67,8 +67,8 @@ pub use crate::error::response::text_error;
 pub use crate::error::{ErrorCaching, ErrorDetails, HttpError, RETRY_SOON};
 pub use crate::eviction::{OpenConnections, SharedLimit};
 pub use crate::extensions::{
-    Archive, ClientConnection, HealthCheck, LINK_PATH, LoginChallenge, NoTimeLimit, OriginSocket, Relayed,
-    RequestTransport, ServedRoot, Storable, Upgrade, UpgradeOffer, UpgradedStream, WebSocketRequest,
+    Archive, ClientConnection, HealthCheck, LINK_PATH, LoginChallenge, NoTimeLimit, OriginSocket, OutagePage,
+    Relayed, RequestTransport, ServedRoot, Storable, Upgrade, UpgradeOffer, UpgradedStream, WebSocketRequest,
 };
 pub use crate::file_spans::{FileSpans, MIN_SPAN};
 pub use crate::filters::access::signature::SigningKeySource;

@@ -15,6 +15,7 @@ use crate::cluster::dns;
 use crate::host_change::deploy_flags::DeployFlags;
 use crate::hosts::Target;
 use crate::hosts::list::{audience, is_restricted, protection_of};
+use crate::hosts::takeover::{self, HostRoute};
 use crate::node::NodeState;
 
 impl NodeState {
@@ -42,6 +43,9 @@ impl NodeState {
             Some(self.claims.claim(&self.roster, vec![site.clone()], ClaimKind::Site).await?)
         };
         self.free_site_name(&site)?;
+        if options.preview.is_none() {
+            self.check_takeover(&site, options.take_over)?;
+        }
         let preview =
             options.preview.as_ref().map(|name| self.free_site_name(&pop_sites::preview_host(&site, name)?));
         let target = Target { host: site.clone(), preview: preview.transpose()? };
@@ -64,6 +68,16 @@ impl NodeState {
             return Ok(self.with_site_url(change));
         }
         Ok(self.after_deploy(change, is_local).await)
+    }
+
+    /// Fails if a site or an alias would take its name from another member, unless it `may_take` it.
+    fn check_takeover(&self, name: &str, may_take: Option<bool>) -> Result<()> {
+        let is_new = !self.sites.is_site(name) && self.sites.alias_target(name).is_none();
+        if is_new && may_take != Some(true) {
+            takeover::check(self, &[HostRoute::of_site(name)])
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns what a deploy needs for differences, unless they are off.
@@ -99,6 +113,11 @@ impl NodeState {
         progress: Reporter,
     ) -> Result<SiteChange> {
         let (site, no_fallback) = (self.free_site_name(&params.site)?, params.no_fallback.unwrap_or(false));
+        self.check_takeover(&site, None).map_err(|error| {
+            error.with_hint(format!(
+                "to take the name from that zone, run `pop site deploy {site} DIRECTORY --take-over`"
+            ))
+        })?;
         let change = self.sites.promote(&site, &params.preview, no_fallback, progress).await?;
         Ok(self.after_deploy(change, is_local).await)
     }
@@ -219,7 +238,9 @@ pub(super) async fn alias(node: &NodeState, params: SiteAliasParams) -> Result<S
     node.records.caught_up().await;
     names.sort_by_key(|name| !node.sites.is_site(name));
     let claim = node.claims.claim(&node.roster, vec![names[1].clone()], ClaimKind::Exclusive).await?;
-    let mut added = node.sites.add_alias(&names[0], &node.free_site_name(&names[1])?).await?;
+    let alias = node.free_site_name(&names[1])?;
+    node.check_takeover(&alias, params.take_over)?;
+    let mut added = node.sites.add_alias(&names[0], &alias).await?;
     drop(claim);
     added.warnings.extend(crate::certificates::after_deploy(node, &added.alias, true).await);
     Ok(added)

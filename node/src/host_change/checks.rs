@@ -3,7 +3,7 @@
 use pop_api_error::{ApiError, Result};
 use pop_config::host::{Host, HostZone};
 use pop_config::{Config, MirrorKind, UnservedJob, Zone, check_secret_file, is_only_for_users, matches_glob};
-use pop_rpc::{AccessEdit, AccessEntry, ErrorCode, HostChange, MirroredItem};
+use pop_rpc::{AccessEdit, AccessEntry, ErrorCode, HostChange, MirroredItem, ZoneEdit};
 use pop_web_rules::{AccessRule, AccessRules};
 use pop_zones::separates_repositories;
 
@@ -11,7 +11,9 @@ use super::{Plan, Request};
 use crate::access::findings::{self, to_warning};
 use crate::access::needed_files::NeededFile;
 use crate::hosts::list::published_roots;
+use crate::hosts::takeover::{self, HostRoute};
 use crate::node::NodeState;
+use crate::zones::maintenance;
 
 /// The settings under which a pin of a mirror was stored.
 #[derive(PartialEq)]
@@ -63,7 +65,16 @@ pub(super) async fn check_zones(node: &NodeState, request: &Request, plan: &Plan
             checked.map_err(|why| ApiError::new(ErrorCode::BadInput, why))?;
         }
     }
-    Ok(())
+    let is_told = |change: &HostChange| {
+        matches!(
+            change,
+            HostChange::Zone(ZoneEdit { take_over: true, .. }) | HostChange::Rename { take_over: true, .. }
+        )
+    };
+    let known = HostRoute::of_host(before);
+    let mut new = HostRoute::of_host(after);
+    new.retain(|route| !known.contains(route) && !request.changes.iter().any(is_told));
+    takeover::check(node, &new)
 }
 
 /// Fails if a gateway of the host would refuse all visitors, because it cannot check a new country or signature, or would
@@ -113,6 +124,11 @@ pub(super) async fn warnings(node: &NodeState, plan: &Plan) -> Vec<String> {
         let is_own = |subject: &String| subject.split('/').next() == Some(name.as_str());
         let conflicts = node.cluster_zones.holder_conflicts().into_iter();
         findings.extend(conflicts.filter(|found| found.subjects.iter().any(is_own)));
+    }
+    if changes_zones {
+        findings.extend(
+            after.zones.iter().flat_map(|own| maintenance::findings_of(node, &own.zone.label(), &own.policy)),
+        );
     }
     let mut warnings: Vec<String> = findings.iter().map(to_warning).collect();
     if after.has_site && before.protection != after.protection {

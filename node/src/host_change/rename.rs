@@ -53,7 +53,7 @@ pub(super) async fn rename(
 
 /// Completes a rename that was interrupted after the settings. Returns `None` for any other change.
 pub(super) async fn resume(node: &NodeState, name: &str, changes: &[HostChange]) -> Result<Option<Plan>> {
-    let [HostChange::Rename { to }] = changes else { return Ok(None) };
+    let [HostChange::Rename { to, .. }] = changes else { return Ok(None) };
     let [old, new] = [name, to.as_str()].map(|text| Target::literal(text).host);
     let _lock = node.host_locks.lock(&old).await;
     if old == new || !has_moved_entries(node, &old, &new) {

@@ -3,7 +3,8 @@
 use pop_config::host::HostZone;
 use pop_node::config::{LockedConfigFile, ZonePolicy};
 use pop_rpc::{
-    AccessEdit, AccessEntry, Client, EffectiveConfig, Error, ErrorCode, HostChange, ListedHost, ZoneEdit,
+    AccessEdit, AccessEntry, Client, EffectiveConfig, Error, ErrorCode, HostChange, ListedHost, PurgeTarget,
+    ZoneEdit, ZonePurgeParams,
 };
 
 use super::request::{Named, Target};
@@ -76,6 +77,27 @@ pub(super) async fn put(
     Ok(())
 }
 
+/// Returns this node's zone for the name and the path.
+pub(super) fn find(host: &ListedHost, named: &Named) -> Result<Option<HostZone>, Error> {
+    let path = named.path();
+    Ok(own_zones(host)?.into_iter().find(|own| own.zone.name() == named.name && own.zone.path() == path))
+}
+
+/// Returns whether the command repeats one for an application, as its owner does after an upgrade.
+pub(super) async fn is_repeated(client: &Client, named: &Named, context: &Context) -> Result<bool, Error> {
+    let host = Hosts::of(client, context).find(&named.name).await?.unwrap_or_default();
+    Ok(matches!(named.target, Some(Target::Application(_)))
+        && find(&host, named)?.is_some_and(|own| own.policy.app))
+}
+
+/// Drops the stored responses below the path of the application.
+pub(super) async fn purge(client: &Client, named: &Named, context: &Context) -> Result<(), Error> {
+    let what = PurgeTarget::Prefix(named.path());
+    client.zone_purge(ZonePurgeParams { zone: named.name.clone(), what }).await?;
+    context.output.note(&format!("purged the cache of {}", named.name));
+    Ok(())
+}
+
 /// Finds the application that a folder replaces. Fails if the target would take the place of files or options.
 pub(super) async fn find_replaced(
     client: &Client,
@@ -84,7 +106,7 @@ pub(super) async fn find_replaced(
 ) -> Result<Option<Replaced>, Error> {
     let name = &named.name;
     let path = named.path();
-    let old = own_zones(host)?.into_iter().find(|own| own.zone.name() == name && own.zone.path() == path);
+    let old = find(host, named)?;
     let refusal = |what: &str, removal: &str| {
         Err(Error::new(ErrorCode::Refused, format!("{name} is {what}"))
             .with_hint(format!("to replace it anyway, first {removal}; the host keeps its protection")))

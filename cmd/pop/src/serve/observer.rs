@@ -203,6 +203,7 @@ impl<'a> Observer<'a> {
         let has_server = !endpoint.is_through_cluster || members.is_some();
         let own = endpoint.addresses.iter().copied().filter(|_| !endpoint.is_through_cluster);
         let content = match &endpoint.target {
+            _ if endpoint.is_in_maintenance => Content::Maintenance,
             // For an archive or a stored site, only the response tells.
             Some(Target::Folder(folder)) if !folder.is_dir() => Content::Folder {
                 has_index: !matches!(answer, Answer::Own { status: 404, is_from_content: true }),
@@ -248,8 +249,8 @@ impl<'a> Observer<'a> {
         match visited {
             Ok(Visit { status, has_request_id, has_cache_status }) => {
                 if (is_member && has_request_id) || self.has_received(&path, cursor).await {
-                    // The refusal of an access entry says nothing about the application.
-                    let is_refused = matches!(status, 401 | 403) && !has_cache_status;
+                    // The refusal of an access entry, or a redirect of the zone, says nothing about the application.
+                    let is_refused = matches!(status, 301..=308 | 401 | 403) && !has_cache_status;
                     let failure = if is_refused { self.application_failure().await } else { None };
                     Answer::Own {
                         status: failure.unwrap_or(status),

@@ -32,6 +32,8 @@ pub(super) struct Endpoint {
     pub(super) is_through_cluster: bool,
     /// Whether an entry of the host keeps strangers from the target.
     pub(super) is_private: bool,
+    /// Whether its zone keeps all visitors from it.
+    pub(super) is_in_maintenance: bool,
     /// The addresses of this machine.
     pub(super) addresses: Vec<IpAddr>,
     /// A file with further certificate authorities.
@@ -106,6 +108,7 @@ pub(super) async fn temporary_endpoint(client: &Client, target: &Target) -> Resu
         target: Some(target.clone()),
         is_through_cluster: false,
         is_private: false,
+        is_in_maintenance: false,
         addresses: listeners.addresses,
         roots: None,
     })
@@ -132,6 +135,7 @@ pub(super) async fn find_endpoint(client: &Client, named: &Named) -> Result<Endp
     let host = client.host_list(HostListParams { host: Some(name.clone()) }).await?.pop().unwrap_or_default();
     Ok(Endpoint {
         is_private: Readers::of_route(&host, "/").is_private(),
+        is_in_maintenance: application::find(&host, named)?.is_some_and(|own| own.policy.maintenance),
         url: Url::parse(&url).map_err(|error| Error::of(ErrorCode::Usage, &error))?,
         network_url: None,
         target: named.target.clone(),
@@ -175,6 +179,7 @@ pub(super) async fn add_name(
     }
     if is_through_cluster
         && host.routes.is_empty()
+        && !named.zone.take_over
         && let Some(servers) = member_addresses(client).await?
     {
         names::check_not_served(name, &servers, &settings::text(&current, "acme_roots_file")).await?;
@@ -204,6 +209,7 @@ pub(super) async fn add_name(
     Ok(Endpoint {
         url: visitor_url(named, &listeners, is_through_cluster, context)?,
         is_private: Readers::of_route(&host, &named.path()).is_private(),
+        is_in_maintenance: application::find(&host, named)?.is_some_and(|own| own.policy.maintenance),
         network_url: None,
         target: named.target.clone(),
         is_through_cluster,
@@ -343,7 +349,7 @@ async fn deploy(
         }
         return Ok(());
     }
-    let deployed = crate::site::deploy_folder(name, folder, named.zone.login, client, context).await;
+    let deployed = crate::site::deploy_folder(name, folder, &named.zone, client, context).await;
     if let Some(replaced) = replaced {
         if deployed.is_ok() {
             context.output.note(&format!("removed the zone {name} for {}", replaced.origin));

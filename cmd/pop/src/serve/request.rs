@@ -72,7 +72,7 @@ pub(super) enum Request {
 impl Request {
     /// Adds the options of a zone, and fails if they would have no effect on the target.
     pub(super) fn with_zone(self, edit: ZoneEdit) -> Result<Self, Error> {
-        let has_options = ZoneEdit { login: false, ..edit.clone() } != ZoneEdit::default();
+        let has_options = ZoneEdit { login: false, take_over: false, ..edit.clone() } != ZoneEdit::default();
         let needs_name = edit.share
             || edit.public
             || edit.path.is_some()
@@ -92,7 +92,7 @@ impl Request {
                 if has_options =>
             {
                 Err(usage(
-                    "a folder takes no option of a zone except --login",
+                    "a folder takes no option of a zone except --login and --take-over",
                     "for a site with a name, use `pop access`, `pop site alias`, and the files _headers and _redirects",
                 ))
             }

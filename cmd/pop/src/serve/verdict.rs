@@ -14,6 +14,8 @@ pub(super) enum Content {
     Application {
         origin: String,
     },
+    /// An application that visitors must not reach.
+    Maintenance,
     /// Only the names of the cluster.
     Nothing,
 }
@@ -72,6 +74,7 @@ pub(super) enum Cause {
     BrokenConnection,
     SilentApplication,
     NoIndex,
+    Maintenance,
     ErrorStatus,
 }
 
@@ -85,7 +88,7 @@ impl Cause {
             // Members may not have connected yet, or may lack the name.
             Self::NoServer | Self::ErrorStatus => 10,
             Self::LeadsElsewhere | Self::PortClosed | Self::SilentApplication => 1,
-            Self::NoRecord | Self::NoCertificate | Self::NoIndex => 0,
+            Self::NoRecord | Self::NoCertificate | Self::NoIndex | Self::Maintenance => 0,
         })
     }
 }
@@ -178,6 +181,9 @@ pub(super) fn judge(facts: &Facts) -> Option<Problem> {
 /// Judges a response of this node or its cluster. A redirect or a demand for a login is a sign of life.
 fn judge_response(content: &Content, status: u16, is_from_content: bool) -> Option<Problem> {
     Some(match (content, status) {
+        (Content::Maintenance, _) => {
+            problem(Cause::Maintenance, "its zone is in maintenance", "add --unset maintenance to end that")
+        }
         (Content::Nothing, ..500) | (_, ..=399 | 401 | 403) => return None,
         (Content::Folder { has_index: false }, 404) => problem(
             Cause::NoIndex,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use pop_rpc::{Client, Error, SiteChange, SiteDeployOptions, SiteDeployParams};
+use pop_rpc::{Client, Error, SiteChange, SiteDeployOptions, SiteDeployParams, ZoneEdit};
 use pop_units::HumanDuration;
 
 use crate::client::finish;
@@ -63,6 +63,9 @@ pub(crate) struct DeployArgs {
     /// Stop requiring signed URLs for /*; previews keep them
     #[arg(long, conflicts_with = "signed")]
     no_signed: bool,
+    /// Take the name from the wildcard of another member
+    #[arg(long, conflicts_with = "preview", hide_short_help = true)]
+    take_over: bool,
     /// Whether the caller is `serve`, which follows the certificate itself.
     #[arg(skip)]
     is_for_serve: bool,
@@ -70,8 +73,9 @@ pub(crate) struct DeployArgs {
 
 impl DeployArgs {
     /// Returns the arguments of a deploy for `serve`.
-    pub(super) fn new(site: String, directory: PathBuf, login: bool) -> Self {
-        Self { site, directory, login, is_for_serve: true, ..Self::default() }
+    pub(super) fn new(site: String, directory: PathBuf, options: &ZoneEdit) -> Self {
+        let ZoneEdit { login, take_over, .. } = *options;
+        Self { site, directory, login, take_over, is_for_serve: true, ..Self::default() }
     }
 
     /// Sends the deploy to the daemon, and waits for it.
@@ -85,6 +89,7 @@ impl DeployArgs {
             skip_certificate: self.is_for_serve.then_some(true),
             skip_private_files: self.skip_private_files.then_some(true),
             login: self.login.then_some(true),
+            take_over: self.take_over.then_some(true),
             signed: (signed || no_signed || no_password).then_some(signed),
             ..SiteDeployOptions::default()
         };

@@ -10,6 +10,7 @@ use pop_rpc::{Error, ErrorCode, ZoneEdit};
 use pop_units::HumanDuration;
 
 use super::unset::{check_unset, named_options};
+use crate::host::routes::host_name;
 use crate::paths::to_absolute;
 
 /// The options of a zone.
@@ -87,6 +88,15 @@ pub(crate) struct ZoneOptions {
     /// Remove a header from all responses; can be repeated
     #[arg(long, value_name = "NAME", hide_short_help = true)]
     remove_header: Vec<String>,
+    /// Redirect as a line of _redirects does, like '/ /admin/ 302'; can be repeated
+    #[arg(long, value_name = "RULE", hide_short_help = true)]
+    redirect: Vec<String>,
+    /// Answer all visitors with 503 and the error page, until `--unset maintenance`
+    #[arg(long, hide_short_help = true)]
+    maintenance: bool,
+    /// Show browsers the start page of this public site while the origin is down or in maintenance
+    #[arg(long, value_name = "SITE", hide_short_help = true)]
+    error_page: Option<String>,
     /// Send the origin the visitor's address in this header too, like X-Real-IP
     #[arg(long, value_name = "NAME", hide_short_help = true)]
     client_address_header: Option<String>,
@@ -123,6 +133,9 @@ pub(crate) struct ZoneOptions {
     /// Confirm that the zone opens an origin which another name protects; `pop access add --public` opens paths of a host
     #[arg(long, hide_short_help = true)]
     public: bool,
+    /// Take a name or a path from the zone or the wildcard of another member
+    #[arg(long, hide_short_help = true)]
+    take_over: bool,
     /// End an option, like signed or alias; omitted ones stay; repeatable
     #[arg(long, value_name = "OPTION")]
     unset: Vec<String>,
@@ -160,6 +173,9 @@ impl ZoneOptions {
             compress_unstored: self.compress_unstored,
             set_headers: self.set_header,
             remove_headers: self.remove_header,
+            redirects: self.redirect,
+            maintenance: self.maintenance,
+            error_page: self.error_page.as_deref().map(host_name),
             client_address_header: self.client_address_header,
             accept_purge: self.accept_purge,
             signed: self.signed,
@@ -175,6 +191,7 @@ impl ZoneOptions {
             login: self.login,
             public: self.public,
             exclusive: false,
+            take_over: self.take_over,
             options: named_options(&policy)?,
             unset: self.unset,
             unnamed: None,

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 /// The flags that a zone cannot be without, or that are no options.
-const LASTING: [&str; 4] = ["origin", "path", "public", "unset"];
+const LASTING: [&str; 5] = ["origin", "path", "public", "take-over", "unset"];
 
 /// Fails unless each value of `--unset` is an option of the command with the arguments `A`.
 pub(crate) fn check_unset<A: Args>(unset: &[String]) -> Result<(), Error> {

@@ -68,7 +68,8 @@ impl OptionTable<'_> {
         let reset = || fs::copy(node.repo().join("config.toml"), &file).unwrap();
         let change = |options: &str| {
             let line = format!("--repo with-{name} {} {options}", self.command);
-            let result = node.call(&Vec::from_iter(line.split_whitespace())).unwrap();
+            let words = Vec::from_iter(line.split_whitespace().map(|word| word.replace("/old+", "/old ")));
+            let result = node.call(&Vec::from_iter(words.iter().map(String::as_str))).unwrap();
             ["origin", "path", "share", "policy", "rules"].map(|key| result[key].clone())
         };
         reset();
@@ -108,6 +109,7 @@ fn each_option_of_a_zone_stays_until_it_is_unset() {
         "--cluster",
         "--compress",
         "--compress-unstored",
+        "--error-page down.example",
         "--files https://127.0.0.1:3 | --kind pypi",
         "--forward-multi-range",
         "--health-path /up",
@@ -115,10 +117,12 @@ fn each_option_of_a_zone_stays_until_it_is_unset() {
         "--http2",
         "--kind oci",
         "--login",
+        "--maintenance",
         "--origin-login-file login | --kind oci",
         &pin,
         "--private-repository team/* | --kind oci --origin-login-file login --login",
         "--protect 10%",
+        "--redirect /old+/new",
         "--remove-header Server",
         "--request-header X-From:pop",
         "--request-headers-file headers",

@@ -1,8 +1,10 @@
 //! The commands, the setting and the metrics of zones.
 
+mod applications;
 mod holders;
 mod logins;
 mod policies;
+mod takeovers;
 mod ways_out;
 
 use std::fs;

@@ -7,12 +7,13 @@ use serde_json::{Map, Value};
 use super::error::HostError;
 
 /// The flags whose keys in `config.toml` are not their own names.
-const KEYS: [(&str, &str); 8] = [
+const KEYS: [(&str, &str); 9] = [
     ("alias", "aliases"),
     ("bypass-cookie", "bypass_cookies"),
     ("ignore-param", "ignore_params"),
     ("pin-certificate", "pinned_certificates"),
     ("private-repository", "private_repositories"),
+    ("redirect", "redirects"),
     ("remove-header", "remove_headers"),
     ("request-header", "request_headers"),
     ("set-header", "set_headers"),

@@ -49,7 +49,7 @@ fn step(text: &str) -> HostChange {
         "unzone" => HostChange::RemoveZone { path: (!rest.is_empty()).then(|| rest.to_owned()) },
         "rule" => HostChange::Rule(serde_json::from_str::<RuleEdit>(rest).unwrap()),
         "unrule" => HostChange::RemoveRule { zone_path: None, path: rest.to_owned() },
-        "rename" => HostChange::Rename { to: rest.to_owned() },
+        "rename" => HostChange::Rename { to: rest.to_owned(), take_over: false },
         "remove" => HostChange::Remove,
         _ => panic!("unknown step {text}"),
     }

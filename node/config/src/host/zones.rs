@@ -21,6 +21,11 @@ pub(super) fn change(host: &mut Host, edit: &ZoneEdit) -> Result<(), HostError> 
     }
     let is_signed = std::mem::take(&mut named.signed);
     let old = find_edited(host, edit)?.cloned();
+    let path = format!("{}/", edit.path.as_deref().unwrap_or_default().trim_end_matches('/'));
+    let holder = host.member_zones.iter().find(|other| other.path == path);
+    if let Some(other) = holder.filter(|_| old.is_none() && edit.origin.is_none()) {
+        return Err(HostError::elsewhere(&format!("the zone {}", host.name), &other.holder));
+    }
     let new = to_changed(&host.name, edit, &named, old.as_ref())?;
     let was_local = old.as_ref().map_or_else(|| !host.is_shared(), |old| !old.policy.cluster);
     if let Some(own) = host.zones.iter_mut().find(|own| own.zone.label() == new.zone.label()) {

@@ -5,12 +5,12 @@ use std::time::Duration;
 use http::HeaderName;
 use http::header::VARY;
 use http::uri::PathAndQuery;
-use pop_web_rules::{PathPattern, is_host_name};
+use pop_web_rules::{DeployedSite, PathPattern, Remark, RemarkKind, SiteRedirects, is_host_name};
 
 use super::fingerprint::parse_fingerprint;
 use super::rule::{check_header_changes, parse_header};
 use super::{ZonePolicy, ZonePolicyError, mirror, mistake, request_headers};
-use crate::zone::{Zone, is_host_pattern};
+use crate::zone::{Zone, is_host_pattern, matches_wildcard};
 
 /// The maximum number of further origins. A request can wait for each of them.
 const MAX_FALLBACKS: usize = 7;
@@ -58,6 +58,13 @@ impl ZonePolicy {
         self.check_origin_options()?;
         self.check_bucket_options()?;
         self.check_response_headers()?;
+        self.check_redirects().map_err(|why| mistake("redirects", why))?;
+        if let Some(site) = self.error_page.as_ref().filter(|site| !is_host_name(site) || !is_normal(site)) {
+            return Err(mistake(
+                "error_page",
+                format!("invalid site {site:?}: write its name, like down.example.org"),
+            ));
+        }
         self.check_client_address_header().map_err(|why| mistake("client_address_header", why))?;
         let [shortest, longest] = TIMEOUTS;
         if self.timeout.is_some_and(|timeout| !(shortest..=longest).contains(&timeout.as_duration())) {
@@ -89,6 +96,7 @@ impl ZonePolicy {
     pub(crate) fn check_zone(&self, zone: &Zone) -> Result<(), String> {
         mirror::check_zone(zone, self)?;
         self.check_origins(zone)?;
+        self.check_reach_of_redirects(zone)?;
         let why = if zone.host().is_none() && (self.keeps_host() || !self.aliases.is_empty()) {
             "applies to every host, so it has no host to keep and no aliases"
         } else if self.cluster && !zone.name().contains('.') {
@@ -175,6 +183,58 @@ impl ZonePolicy {
         Ok(())
     }
 
+    fn check_redirects(&self) -> Result<(), String> {
+        if self.redirects.len() > MAX_RULES {
+            return Err(format!("a zone can have at most {MAX_RULES}"));
+        }
+        for line in &self.redirects {
+            let (rules, remarks) = SiteRedirects::parse(line, "NAME");
+            if let Some(remark) = remarks.first() {
+                return Err(format!("invalid rule {line:?}: {}", remark.why));
+            }
+            if line.contains(['\n', '\r']) || !rules.is_one_redirect() {
+                return Err(format!(
+                    "{line:?} is no redirect: write a path, a target and optionally a status from 301 to 308"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that requests reach each redirect.
+    fn check_reach_of_redirects(&self, zone: &Zone) -> Result<(), String> {
+        let mut names = self.aliases.clone();
+        let is_covered = |host: &&str| {
+            self.aliases
+                .iter()
+                .map(String::as_str)
+                .chain([zone.name()])
+                .any(|name| matches_wildcard(name, host))
+        };
+        names.extend(
+            self.redirects.iter().map(|line| source_of(line).0).filter(is_covered).map(str::to_owned),
+        );
+        let site = DeployedSite { name: zone.name(), aliases: &names, find_page: &|_| None };
+        let remarks = self.parse_redirects(zone.name()).0.check(&site);
+        let line = |number: usize| self.redirects.get(number - 1).map_or("", String::as_str);
+        let prefix = zone.path();
+        let is_outside = |line: &&String| !source_of(line).1.starts_with(prefix);
+        let (rule, why) = match remarks.iter().find(|remark| remark.kind == RemarkKind::NoEffect) {
+            Some(Remark { line: number, earlier: Some(earlier), why, .. }) => {
+                (line(*number), format!("{:?} {why}", line(*earlier)))
+            }
+            Some(remark) => (line(remark.line), "it is for another name, or leads to its own URL".to_owned()),
+            None => match self.redirects.iter().find(is_outside) {
+                Some(line) => (line.as_str(), format!("the zone gets only the paths below {prefix}")),
+                None => return Ok(()),
+            },
+        };
+        Err(format!(
+            "the redirect {rule:?} of the zone {} has no effect: {why}; to replace all redirects, add `--unset redirect`",
+            zone.label()
+        ))
+    }
+
     fn check_client_address_header(&self) -> Result<(), String> {
         let Some(text) = &self.client_address_header else { return Ok(()) };
         let Ok(name) = text.parse::<HeaderName>() else {
@@ -188,6 +248,16 @@ impl ZonePolicy {
         }
         Ok(())
     }
+}
+
+/// Returns the host that a redirect names, which can be empty, and its path.
+fn source_of(line: &str) -> (&str, &str) {
+    let source = line.split_whitespace().next().unwrap_or_default();
+    let Some((_, rest)) = source.split_once("://").filter(|_| !source.starts_with('/')) else {
+        return ("", source);
+    };
+    let (server, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
+    (server.split(':').next().unwrap_or(server), path)
 }
 
 /// Returns whether a text is a path with an optional query, which can be sent as it is.

@@ -21,7 +21,7 @@ use pop_server::request::redirect;
 use pop_server::{
     CDN_CACHE_HEADERS, CacheResult, CacheStatus, Declined, ErrorCaching, HttpError, Visitor, headers,
 };
-use pop_web_rules::{HeaderChanges, RuleOutcome, RulePath, RuleRequest, decode_path, encode_path};
+use pop_web_rules::{HeaderChanges, RuleOutcome, decode_path, encode_path};
 
 pub(super) use self::dictionaries::stored_dictionaries;
 use self::files::{SiteFile, SiteFiles};
@@ -101,7 +101,7 @@ pub(super) async fn respond(
         Ok(rules) => rules,
         Err(error) => return error_response(error, &request),
     };
-    let url = rule_request(visitor, &head.uri, &request.headers);
+    let url = visitor.rule_request(&head.uri, &request.headers);
     let outcome = rules.redirects.find(&url, is_alias);
     let mut changes = rules.headers.changes(&host.name, &encoded_path);
     let mut variation = Variation::default();
@@ -132,18 +132,6 @@ pub(super) async fn respond(
         response.extensions_mut().remove::<SentFile>();
     }
     if request.is_head() { super::remove_body(response) } else { response }
-}
-
-/// Returns a request as the rules see it.
-fn rule_request<'a>(visitor: &'a Visitor, uri: &'a Uri, headers: &'a http::HeaderMap) -> RuleRequest<'a> {
-    RuleRequest {
-        host: visitor.host_name(),
-        port: visitor.port(),
-        is_https: visitor.is_https(),
-        path: RulePath::new(uri.path()),
-        query: uri.query().unwrap_or_default(),
-        headers,
-    }
 }
 
 /// Counts redirects and missing files as hits, because they are the site's own answers too.
@@ -203,7 +191,7 @@ async fn respond_to_method(
             );
         }
     }
-    let url = rule_request(access.visitor, access.uri, &request.headers);
+    let url = access.visitor.rule_request(access.uri, &request.headers);
     let Selection { file, status, is_substitute } =
         select::select(files, request, &url, rules, access.is_signed(), variation).await?;
     variation.by_access = access.check(&file, &request.headers).await?;

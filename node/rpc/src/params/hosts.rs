@@ -52,6 +52,9 @@ pub enum HostChange {
     Rename {
         /// The new name.
         to: String,
+        /// Whether it may take that name from the zone of another member.
+        #[serde(default)]
+        take_over: bool,
     },
     /// Removes the host with its routes, entries and users.
     Remove,
@@ -75,6 +78,8 @@ pub struct ZoneEdit {
     pub public: bool,
     /// Whether the change fails if another member holds the zone and this node does not.
     pub exclusive: bool,
+    /// Whether the zone may take a name or a path from the zone of another member.
+    pub take_over: bool,
     /// The options, with the keys and values that they have in `config.toml`.
     pub options: Map<String, Value>,
     /// The flags of the options that end, like `compress`.

@@ -43,6 +43,9 @@ pub struct SiteDeployOptions {
     /// archive has an entry for its own top.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strip_folder: Option<bool>,
+    /// Whether a first deploy may take its name from the wildcard of another member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub take_over: Option<bool>,
 }
 
 params! {
@@ -105,6 +108,9 @@ params! {
         pub site: String,
         /// The host name that redirects to it.
         pub alias: String,
+        /// Whether it may take that name from the wildcard of another member.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub take_over: Option<bool>,
     }
 
     /// A preview that becomes the current version of its site.
@@ -142,9 +148,9 @@ impl SiteFileParams {
 }
 
 impl SiteAliasParams {
-    /// Creates a value from its members.
+    /// Creates a value without its optional members.
     pub const fn new(site: String, alias: String) -> Self {
-        Self { site, alias }
+        Self { site, alias, take_over: None }
     }
 }
 

@@ -34,6 +34,22 @@ pub struct Visitor {
 }
 
 impl Visitor {
+    /// Returns its request as the rules of `_redirects` see it.
+    pub fn rule_request<'a>(
+        &'a self,
+        uri: &'a http::Uri,
+        headers: &'a http::HeaderMap,
+    ) -> pop_web_rules::RuleRequest<'a> {
+        pop_web_rules::RuleRequest {
+            host: self.host_name(),
+            port: self.port(),
+            is_https: self.is_https(),
+            path: pop_web_rules::RulePath::new(uri.path()),
+            query: uri.query().unwrap_or_default(),
+            headers,
+        }
+    }
+
     /// Returns the visitor of a request behind these trusted proxies. `is_in_trusted_network` judges the client's address.
     pub fn of_request(
         proxies: &[IpNet],

@@ -69,6 +69,11 @@ impl SiteRedirects {
         (all, remarks)
     }
 
+    /// Returns whether it has exactly one rule, which redirects.
+    pub fn is_one_redirect(&self) -> bool {
+        matches!(&self.rules[..], [rule] if rule.status.is_redirection())
+    }
+
     /// Returns whether a rule can keep the file at the path of a request from visitors.
     pub fn hides(&self, request: &RuleRequest<'_>) -> bool {
         let outcome = self.find(request, false);

@@ -21,13 +21,16 @@ const PRIVATE_ENDINGS: [&str; 7] =
     [".localhost", ".local", ".internal", ".home.arpa", ".lan", ".home", ".svc"];
 
 /// The options that do not decide whether a response is only for its own visitor.
-const HARMLESS_OPTIONS: [&str; 8] = [
+const HARMLESS_OPTIONS: [&str; 11] = [
     "aliases",
     "buffer",
     "compress",
     "compress_unstored",
+    "error_page",
     "forward_multi_range",
+    "maintenance",
     "protect",
+    "redirects",
     "share",
     "timeout",
 ];

@@ -3,7 +3,7 @@
 use http::{HeaderMap, Response, header};
 use pop_server::hosts::Body;
 use pop_server::media_ranges::accepts_html;
-use pop_server::page;
+use pop_server::{OutagePage, page};
 
 use crate::failure::Failure;
 
@@ -17,6 +17,7 @@ pub(super) fn insert(response: &mut Response<Body>) {
     let message = "this site is not available right now";
     let page = page::error_page(response.status(), message, "please try again in a few minutes");
     *response.body_mut() = page.into_string().into();
+    response.extensions_mut().insert(OutagePage);
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, page::HTML);
     // That of the zone is written for the application's pages, and may forbid the style.

@@ -125,6 +125,11 @@ pub(crate) fn filter_settings(zone: &ActiveZone) -> FilterSettings {
         further_access: further.cloned().collect(),
         asks_auth_servers: zone.source.as_mirror().is_none(),
         accepts_purge: zone.policy.accept_purge,
+        redirects: (!zone.policy.redirects.is_empty())
+            .then(|| Arc::new(zone.policy.parse_redirects(zone.config.name()).0)),
+        // Any holder can get a request.
+        is_in_maintenance: zone.differing.values().chain([zone]).any(|held| held.policy.maintenance),
+        error_page: zone.policy.error_page.clone(),
         ..FilterSettings::default()
     }
 }

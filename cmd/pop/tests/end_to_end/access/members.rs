@@ -142,12 +142,12 @@ fn zones_of_two_members_that_meet_by_an_alias_or_a_wildcard_open_nothing() {
     let home = Node::start(&GATEWAY).unwrap();
     let eu = join(&home, "eu", &GATEWAY);
     add(&home, "a.example --alias www.a.example --login");
-    add(&eu, "www.a.example --path /api/");
+    add(&eu, "www.a.example --path /api/ --take-over");
     assert_eq!(status(&eu, "www.a.example/api/a", &[&add_user(&home, "a.example", "guest")]), 200);
     add(&home, "a.example --unset alias");
     assert_eq!(status(&eu, "a.example/api/a", &[]), 401);
     add(&home, "*.b.example --public");
-    add(&eu, "x.b.example --path /api/");
+    add(&eu, "x.b.example --path /api/ --take-over");
     pop(&eu, "access add x.b.example /* --login");
     for node in [&home, &eu] {
         assert_eq!(["x.b.example/", "y.b.example/"].map(|url| status(node, url, &[])), [401, 200]);

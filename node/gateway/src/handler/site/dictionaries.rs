@@ -11,8 +11,8 @@ use pop_server::hosts::ServedSite;
 use pop_server::{Encoding, Visitor};
 use pop_web_rules::{HeaderChanges, decode_path};
 
+use super::FileAccess;
 use super::files::{SiteFile, SiteFiles};
-use super::{FileAccess, rule_request};
 use crate::content::resolved_path::ContentKind;
 use crate::reader::ReadError;
 use crate::response::{body, file};
@@ -65,7 +65,7 @@ pub(in crate::handler) async fn stored_dictionaries(
     head: &Parts,
 ) -> Vec<StoredDictionary> {
     let files = SiteFiles::stored(state, site);
-    let url = rule_request(visitor, &head.uri, &head.headers);
+    let url = visitor.rule_request(&head.uri, &head.headers);
     let mut found: Vec<StoredDictionary> = Vec::new();
     let Ok(path) = decode_path(head.uri.path()) else { return found };
     if files.is_withheld(site.version.root, &url).await {

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::files::{SiteFile, SiteFiles};
 use super::select::{self, Selection, Variation};
-use super::{FileAccess, respond_with_file, rule_request};
+use super::{FileAccess, respond_with_file};
 use crate::content::resolved_path::ContentKind;
 use crate::request::content_request::ContentRequest;
 use crate::response::{body, redirects};
@@ -153,7 +153,7 @@ async fn find_begun_file(
     access: &FileAccess<'_>,
     request: &ContentRequest,
 ) -> Option<SiteFile> {
-    let url = RuleRequest { query: "", ..rule_request(access.visitor, access.uri, &request.headers) };
+    let url = RuleRequest { query: "", ..access.visitor.rule_request(access.uri, &request.headers) };
     let earlier = files.version.earlier.iter().filter(|one| SystemTime::now() < one.until);
     let roots: Vec<_> = [files.version.root].into_iter().chain(earlier.map(|one| one.root)).collect();
     for root in roots {
@@ -194,7 +194,7 @@ async fn list_blocks(
     volunteers: SiteVolunteers,
 ) -> Result<Option<Value>, HttpError> {
     let offset = text(&request.headers, OFFSET).and_then(|offset| offset.parse().ok()).unwrap_or(0);
-    let url = rule_request(access.visitor, access.uri, &request.headers);
+    let url = access.visitor.rule_request(access.uri, &request.headers);
     let selected = select::select(files, request, &url, rules, false, &mut Variation::default()).await;
     let Ok(Selection { file, status: StatusCode::OK, is_substitute: false }) = selected else {
         return Ok(None);

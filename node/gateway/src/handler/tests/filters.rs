@@ -198,6 +198,9 @@ fn cases() -> [Case; 9] {
         has_secret_url: false,
         is_unlisted: false,
         accepts_purge: false,
+        redirects: None,
+        is_in_maintenance: false,
+        error_page: None,
     };
     [
         Case { settings: open(), refuses: &[(Flaw::TwoHosts, 400), (Flaw::PlainHttp, 301)], header: None },
@@ -272,6 +275,23 @@ async fn every_filter_applies_to_every_target_before_and_after_its_response_is_p
                 "{kind:?} {:?}",
                 case.settings
             );
+        }
+    }
+}
+
+#[tokio::test]
+async fn redirects_and_maintenance_answer_for_every_target_but_only_those_who_may_read() {
+    let office = with_entry(json!({"path": "/*", "allow": ["10.0.0.0/8"]}));
+    let redirects =
+        Some(Arc::new(pop_web_rules::SiteRedirects::parse("/* https://other.example/ 302", HOST).0));
+    for (redirects, expected) in [(None, 503), (redirects, 302)] {
+        let settings = FilterSettings { redirects, is_in_maintenance: true, ..office.clone() };
+        for kind in [Kind::Site, Kind::Zone, Kind::Link, Kind::Refusal, Kind::Gateway] {
+            let fixture = Fixture::new(kind, &settings);
+            for (flaw, status) in [(Flaw::None, expected), (Flaw::OtherNetwork, 403)] {
+                let (head, has_content) = fixture.send(flaw).await;
+                assert_eq!((head.status.as_u16(), has_content), (status, false), "{kind:?} {flaw:?}");
+            }
         }
     }
 }

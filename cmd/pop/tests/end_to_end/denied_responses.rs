@@ -151,13 +151,21 @@ fn a_large_file_that_the_node_never_had_is_broken_off_once_and_then_refused() {
 
 #[test]
 fn no_range_of_a_denied_file_passes_a_zone_that_caches_nothing() {
+    for longest in [8 * MIB, 100_000] {
+        check_ranges(longest);
+    }
+}
+
+/// Requests ranges through a zone whose origin sends at most `longest` bytes at once.
+fn check_ranges(longest: usize) {
     let file = |seed: u64| random_bytes(2 * MIB + 1000, seed);
     let origin = HttpServer::start(move |request| {
         let file = file(request.path()[1..2].parse().unwrap());
         let asked =
             request.head.header("range").and_then(|range| range.strip_prefix("bytes=")?.split_once('-'));
         let Some((first, last)) = asked else { return Reply::status(404) };
-        let range = first.parse().unwrap()..=last.parse::<usize>().unwrap().min(file.len() - 1);
+        let first: usize = first.parse().unwrap();
+        let range = first..=last.parse::<usize>().unwrap().min(file.len().min(first + longest) - 1);
         let part = format!("Content-Range: bytes {}-{}/{}", range.start(), range.end(), file.len());
         let headers = format!("Cache-Control: no-store\r\n{part}\r\n");
         Reply { status: 206, headers, ..Reply::ok(file[range].to_vec()) }

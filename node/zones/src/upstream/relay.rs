@@ -3,24 +3,27 @@
 use std::time::Duration;
 
 use http::{HeaderMap, Method, Response, header};
+use pop_server::DenialScreen;
 use pop_server::hosts::Body;
 use tokio::time::timeout;
 
 use super::reply::Reply;
-use super::screen::sent_part;
+use super::screen::{chunk_at, sent_part};
 use super::{FAILED, Upstream};
 use crate::cluster::members::MemberOrder;
 use crate::failure::Failure;
 use crate::origin::RequestBody;
 use crate::request::head::Head;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
-use crate::rules::range::WantedRange;
+use crate::rules::range::{ContentRange, WantedRange};
 use crate::zone::Role;
 
 /// The number of members that are tried for a read.
 const MAX_TRIED: usize = 2;
 /// After the origin was silent for a member, each further source gets one in this many parts of the usual time.
 const SECOND_TRY_DIVISOR: u32 = 6;
+/// The smallest range with which a chunk is read in pieces.
+const MIN_PIECE: u64 = 16 << 10;
 
 /// A request that waits for the head of its response.
 struct Exchange<'a> {
@@ -85,6 +88,7 @@ impl<'a> Exchange<'a> {
 
     /// Asks the members that may have stored the response to a read, and then the holders or the origins.
     async fn fetch(&mut self) -> Result<Reply, Failure> {
+        self.tried = 0;
         let owners = if self.extra.is_some() { self.members().before } else { Vec::new() };
         match Box::pin(self.ask_members(owners, MAX_TRIED)).await {
             Some(reply) => Ok(reply),
@@ -100,22 +104,54 @@ impl<'a> Exchange<'a> {
             .filter(|_| self.method == Method::GET && !request.sends_body());
         self.wider = wanted.and_then(|wanted| upstream.to_whole_chunks(request, wanted));
         let mut reply = self.fetch().await?;
-        let sent = sent_part(&reply);
-        let part = wanted.zip(sent).and_then(|(wanted, sent)| {
-            let range = wanted.within(sent.size).filter(|range| sent.range.contains(&range.start))?;
-            Some(range.start..range.end.min(sent.range.end))
-        });
         if self.wider.take().is_some() {
+            let part = wanted.zip(sent_part(&reply)).and_then(|(wanted, sent)| {
+                let range = wanted.within(sent.size).filter(|range| sent.range.contains(&range.start))?;
+                let chunk_end = chunk_at(range.start, sent.size).end;
+                (sent.range.end >= chunk_end).then(|| range.start..range.end.min(sent.range.end))
+            });
             if part.is_some() {
                 return upstream.screen_part(request, reply, part).await;
             }
             if matches!(reply.status.as_u16(), 206 | 400 | 403 | 413 | 416) {
                 drop(reply);
-                self.tried = 0;
                 reply = self.fetch().await?;
             }
         }
+        if let Some(sent) = sent_part(&reply).filter(|_| wanted.is_some() && !request.is_signed()) {
+            self.screen_in_pieces(&sent).await?;
+        }
         upstream.screen(request, reply).await
+    }
+
+    /// Lets the screen see the first chunk of a part that lacks some of it, because the origin limits its ranges.
+    async fn screen_in_pieces(&mut self, part: &ContentRange) -> Result<(), Failure> {
+        let chunk = chunk_at(part.range.start, part.size);
+        let has_start =
+            part.range.start == chunk.start || self.upstream.can_resume(self.request, part.range.start);
+        if has_start && part.range.end >= chunk.end {
+            return Ok(());
+        }
+        let mut start = chunk.start;
+        let length = (part.range.end - part.range.start).max(MIN_PIECE);
+        for _ in 0..DenialScreen::CHUNK / MIN_PIECE {
+            self.wider = Some(WantedRange::Between(start, chunk.end.min(start + length)));
+            let Ok(reply) = self.fetch().await else { break };
+            let Some(piece) = sent_part(&reply).filter(|piece| piece.range.start == start) else { break };
+            let mut body = self.upstream.screen(self.request, reply).await?.body;
+            loop {
+                match body.next(u64::MAX).await {
+                    Ok(Some(_)) => {}
+                    Err(denied @ Failure::Denied { .. }) => return Err(denied),
+                    Ok(None) | Err(_) => break,
+                }
+            }
+            start = piece.range.end;
+            if start >= chunk.end {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Asks the holders or the origins.

@@ -60,13 +60,18 @@ impl Upstream {
     pub(super) fn to_whole_chunks(&self, request: &ZoneRequest, wanted: WantedRange) -> Option<WantedRange> {
         let wider = match (wanted, wanted.widen(DenialScreen::CHUNK)) {
             (WantedRange::Between(start, _), WantedRange::Between(_, end))
-                if self.screen.can_resume(&path_key(request), start) =>
+                if self.can_resume(request, start) =>
             {
                 WantedRange::Between(start, end)
             }
             (_, wider) => wider,
         };
         (wider != wanted && !request.is_signed()).then_some(wider)
+    }
+
+    /// Returns whether the screen has seen the bytes of a chunk up to an offset.
+    pub(super) fn can_resume(&self, request: &ZoneRequest, offset: u64) -> bool {
+        self.screen.can_resume(&path_key(request), offset)
     }
 
     /// Offers the origin only the codings that the screen can decode.
@@ -82,6 +87,12 @@ impl Upstream {
             head.set(header::ACCEPT_ENCODING, line);
         }
     }
+}
+
+/// Returns the chunk around an offset in a file of a size.
+pub(super) fn chunk_at(offset: u64, size: u64) -> Range<u64> {
+    let start = offset - offset % DenialScreen::CHUNK;
+    start..size.min(start.saturating_add(DenialScreen::CHUNK))
 }
 
 /// Returns the part of a file that a 206 has.

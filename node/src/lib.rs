@@ -37,6 +37,7 @@ pub mod log;
 mod losses;
 mod lost_settings;
 mod lost_stores;
+mod maintenance;
 mod memory;
 mod memory_watch;
 mod migrate;

@@ -142,7 +142,7 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<SubjectFinding> {
         .unmatched_rules()
         .into_iter()
         .chain(node.cluster_zones.holder_conflicts())
-        .chain(crate::zones::maintenance::findings(node));
+        .chain(crate::maintenance::findings(node));
     hidden.chain(crate::cluster::own_names::findings(node, &config)).chain(unserved).chain(rules).collect()
 }
 

@@ -1,6 +1,5 @@
 //! The zones of a node as a component, and their purges through the control API and the gateway.
 
-pub(crate) mod maintenance;
 mod members;
 pub(crate) mod mirrors;
 

@@ -78,6 +78,9 @@ pub(crate) struct ServiceArgs {
     /// Confirm that the mirror opens an origin which another name protects
     #[arg(long, hide_short_help = true)]
     public: bool,
+    /// Take the path of the mirror from the zones of other members too, at this node's gateway
+    #[arg(long, hide_short_help = true)]
+    take_over: bool,
     /// End an option of the mirror, like private-repository; omitted options stay, and lists grow; can be repeated
     #[arg(long, value_name = "OPTION")]
     unset: Vec<String>,
@@ -128,6 +131,7 @@ async fn add(args: ServiceArgs, context: &Context) -> Result<(), Error> {
         fallback_origins: args.origin.as_ref().map(|_| Vec::new()),
         login: args.login,
         public: args.public,
+        take_over: args.take_over,
         unset: args.unset,
         ..ZoneEdit::default()
     };

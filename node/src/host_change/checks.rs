@@ -12,8 +12,8 @@ use crate::access::findings::{self, to_warning};
 use crate::access::needed_files::NeededFile;
 use crate::hosts::list::published_roots;
 use crate::hosts::takeover::{self, HostRoute};
+use crate::maintenance;
 use crate::node::NodeState;
-use crate::zones::maintenance;
 
 /// The settings under which a pin of a mirror was stored.
 #[derive(PartialEq)]

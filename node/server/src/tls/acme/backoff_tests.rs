@@ -337,3 +337,18 @@ async fn the_account_follows_its_settings() {
         assert_eq!(["/account", "/1"].map(|path| authority.count(path)), expected, "{contact:?} {key_id:?}");
     }
 }
+
+#[tokio::test]
+async fn the_account_of_a_release_is_kept_and_told_its_contact_once() {
+    let authority = RejectingAuthority::start(403, "rejectedIdentifier", "").await;
+    let mut node = authority.node(NAME, &AcmeOptions::default());
+    node.renew().await;
+    let mut file: serde_json::Value =
+        serde_json::from_slice(&node.cache.read_account().unwrap().unwrap()).unwrap();
+    file.as_object_mut().unwrap().remove("settings").unwrap();
+    node.cache.store_account(file.to_string().as_bytes()).unwrap();
+    for _ in 0..2 {
+        node.renew().await;
+        assert_eq!(["/account", "/1"].map(|path| authority.count(path)), [1, 1]);
+    }
+}
